@@ -31,7 +31,7 @@ pub(crate) struct Resumed {
     pub drawn_batches: Option<u64>,
     /// Rows that were sent more than once.
     pub rows_resent: u64,
-    /// The virtual time from the interruption until that row was stored.
+    /// The virtual time from the interruption until that row was stored. If the fill went on: its longest pause.
     pub took_ms: u64,
     /// The fault caused no new attempt, resend or leader, so the fill did not have to resume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -12,7 +12,6 @@ use crate::outcome::line::Line;
 use crate::scenario::answer::{DEADLINE as TIMED_OUT, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{Clients, STEPS, settings};
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Action, Scenario, Step, Unknown};
 use crate::statement::{parse_on_storage, without_timeout};
 
@@ -60,7 +59,7 @@ impl Plan {
             Line::Wait { .. } => has_own_budget,
             _ => sets_timeout(step, &written.cluster.clients),
         };
-        let kept = BTreeSet::from_iter(all_steps(&written.steps).into_iter().filter(keeps_timeout).map(Step::id));
+        let kept = BTreeSet::from_iter(written.listed_steps().into_iter().filter(keeps_timeout).map(Step::id));
 
         self.give_deadline(&|line| !kept.contains(&line));
         if !has_own_budget {
@@ -70,7 +69,7 @@ impl Plan {
 
     /// Gives the deadline to the steps of these lines, except those that expect a timeout.
     pub(super) fn give_deadline(&mut self, is_meant: &dyn Fn(u32) -> bool) {
-        each_step(&mut self.steps, &mut |step| match (is_meant(step.id()), &mut step.action) {
+        self.each_listed_step(&mut |step| match (is_meant(step.id()), &mut step.action) {
             (true, Action::Wait(wait)) => wait.within = DEADLINE,
             (true, Action::Load(load)) if load.unknown != Unknown::Ignore => load.within = Some(DEADLINE),
             (true, Action::Sql(one))

@@ -27,7 +27,7 @@ impl Plan {
 
     /// The checked statements, each with the number of its line.
     pub(crate) fn queries(&self) -> Vec<(u32, String)> {
-        let of_steps = all_steps(&self.steps).into_iter().filter_map(|step| match &step.action {
+        let of_steps = self.listed_steps().into_iter().filter_map(|step| match &step.action {
             Action::Sql(one) if step.demand().is_some() => Some((step.id(), one.sql.clone())),
             Action::Check(sql) => Some((step.id(), sql.clone())),
             _ => None,
@@ -54,6 +54,8 @@ impl Plan {
             list(demand, need);
         }
         self.rules.iter().for_each(|rule| list(Demand::new(Kind::Rule, &rule.name), of_faults));
+        // A rule that need not fire cannot promise the checks of its script.
+        self.scripted_steps().filter_map(Step::demand).for_each(|demand| list(demand, of_faults));
         self.faults.iter().for_each(|fault| list(Demand::new(Kind::Fault, fault.storm()), of_faults));
         // One effect is enough for a storm. The sweep names each of its kinds that never has one.
         self.storm_kinds().into_iter().for_each(|label| list(Demand::new(Kind::Fault, label), Need::Optional));

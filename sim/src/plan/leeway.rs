@@ -8,14 +8,14 @@
 //! | Options and leaders, or a company | Is [passed over](Leeway::passes_over), and the run goes on |
 //! | A fault | Ends the run, which is then [inconclusive](Leeway::is_inconclusive) |
 
-use super::relax::must_succeed;
+use engine::Error;
+
+use super::relax::{must_succeed, varies_at_a_breakpoint};
 use super::{Origin, Plan};
 use crate::outcome::Outcome;
 use crate::outcome::cause::{Cause, Failed};
 use crate::outcome::report::Report;
-use crate::scenario::answer::{PARTIAL, UNKNOWN_OUTCOME};
-use crate::scenario::fault::properties::Role;
-use crate::scenario::steps::all_steps;
+use crate::scenario::answer::{Answer, PARTIAL, UNKNOWN_OUTCOME};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Action, Rule, Step, Unknown};
 use crate::statement::{Kind, kind};
@@ -25,7 +25,7 @@ use crate::statement::{Kind, kind};
 pub(crate) struct Leeway<'a>(pub &'a Plan);
 
 impl Leeway<'_> {
-    /// Whether the run goes on after `step` has failed. Without a step, the statement of a rule has failed.
+    /// Whether the run goes on after `step` has failed. Without a step, only the plan can forgive the failure.
     ///
     /// Any step may rely on an earlier one, so all are forgiven once the run `has_passed_over` one.
     pub(crate) fn passes_over(self, step: Option<&Step>, failed: &Failed, has_passed_over: bool) -> bool {
@@ -39,6 +39,19 @@ impl Leeway<'_> {
         plan.has_company
             || plan.origin == Origin::Varied
                 && (has_passed_over || self.has_fragile_steps() || step.is_some_and(is_fragile))
+    }
+
+    /// Whether a script's step has got a wrong answer that no drawn value explains, if its fill stands at the written row.
+    pub(crate) fn is_wrong_at_breakpoint(step: &Step, failed: &Failed) -> bool {
+        let Action::Sql(one) = &step.action else { return false };
+        let answers = one.answers();
+        // A timeout or a disk error depends on the options. A refusal, such as `view_not_ready`, does not.
+        let refusals = Error::CODES.iter().take_while(|code| **code != "not_leader");
+        let is_timeless = |code: &str| refusals.clone().any(|refusal| *refusal == code);
+        failed.outcome == Outcome::Safety
+            && answers.iter().any(Answer::is_expectation)
+            && answers.iter().filter_map(|answer| answer.error.as_deref()).all(is_timeless)
+            && !varies_at_a_breakpoint(&one.sql)
     }
 
     /// Whether the run has ended at something that the additions to its scenario may legally break.
@@ -86,13 +99,13 @@ impl Leeway<'_> {
     pub(crate) fn has_fragile_steps(self) -> bool {
         let Leeway(plan) = self;
         // The fault may now begin after the step that ends it.
-        let may_stay = |rule: &Rule| rule.fault.properties().awaits.is_some() && !matches!(rule.on, Trigger::Fill(_));
+        let may_stay = |rule: &Rule| !rule.open_faults().is_empty() && !matches!(rule.on, Trigger::Fill(_));
         plan.rows_may_differ() || plan.damages_disks() || plan.lacks_room() || plan.rules.iter().any(may_stay)
     }
 
     /// Whether other timing may make the step of this line end with this outcome.
     fn may_break(self, line: u32, outcome: Outcome) -> bool {
-        let steps = all_steps(&self.0.steps);
+        let steps = self.0.listed_steps();
         // Any other line is that of a `holds` query.
         let Some(at) = steps.iter().position(|step| step.id() == line) else { return false };
         let may_differ = |step: &&Step| match &step.action {
@@ -111,8 +124,7 @@ impl Leeway<'_> {
 
     /// Such a rule relies on the steps that run when it fires, and it may now fire at another time.
     fn has_timed_rule(self) -> bool {
-        let mut faults = self.0.rules.iter().map(|rule| rule.fault.properties());
-        faults.any(|fault| fault.role == Role::Statement || fault.awaits.is_some())
+        self.0.rules.iter().any(|rule| rule.is_a_client() || !rule.open_faults().is_empty())
     }
 }
 

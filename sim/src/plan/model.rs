@@ -16,7 +16,7 @@ use crate::scenario::fault::wear::ROOM_BYTES_MAX;
 use crate::scenario::fault::{Fault, Profile, check_spare};
 use crate::scenario::period::Period;
 use crate::scenario::position::{Problem, Problems, toml_problems};
-use crate::scenario::steps::{all_steps, fault_of, unlabelled};
+use crate::scenario::steps::{all_steps, each_step, fault_of, unlabelled};
 use crate::scenario::target::Target;
 use crate::scenario::{
     Action, Cluster, DrawnRule, Exempt, Expect, PLAN_BYTES_MAX, Rule, Scenario, Step, Until, Wait, WorkloadKind,
@@ -289,10 +289,26 @@ impl Plan {
         Plan { steps: unlabelled(&self.steps), dropped: Vec::new(), drawn: Vec::new(), ..self.clone() }
     }
 
+    /// Its own steps and then those of its scripts, also inside of `repeat`.
+    pub(crate) fn listed_steps(&self) -> Vec<&Step> {
+        all_steps(&self.steps).into_iter().chain(self.scripted_steps()).collect()
+    }
+
+    /// The steps of its scripts, also inside of `repeat`.
+    pub(crate) fn scripted_steps(&self) -> impl Iterator<Item = &Step> {
+        self.rules.iter().flat_map(|rule| all_steps(rule.script()))
+    }
+
+    /// Changes each of the [listed steps](Plan::listed_steps).
+    pub(crate) fn each_listed_step(&mut self, change: &mut impl FnMut(&mut Step)) {
+        each_step(&mut self.steps, change);
+        self.rules.iter_mut().for_each(|rule| each_step(rule.script_mut(), change));
+    }
+
     /// The data files that it reads, relative to the scenario, with the lines of the steps.
     pub(crate) fn loads(&self) -> Vec<(&Line, &str)> {
         let mut files = Vec::new();
-        for step in all_steps(&self.steps) {
+        for step in self.listed_steps() {
             if let Action::Load(load) = &step.action
                 && load.dialect.content.is_none()
             {
@@ -305,7 +321,7 @@ impl Plan {
     /// The events that steps wait for.
     pub(crate) fn awaited(&self) -> Vec<&Condition> {
         let mut events = Vec::new();
-        for step in all_steps(&self.steps) {
+        for step in self.listed_steps() {
             if let Action::Wait(Wait { until: Until::Event(condition), .. }) = &step.action {
                 events.push(condition);
             }
@@ -321,7 +337,7 @@ impl Plan {
     /// The faults of its steps and rules.
     pub(crate) fn written_faults(&self) -> impl Iterator<Item = &Fault> {
         let of_steps = all_steps(&self.steps).into_iter().filter_map(fault_of);
-        of_steps.chain(self.rules.iter().map(|rule| &rule.fault))
+        of_steps.chain(self.rules.iter().flat_map(Rule::faults))
     }
 
     /// The machines that start outside the cluster.
@@ -355,29 +371,36 @@ impl Plan {
             self.check_targets(&format!("the client {name}"), &client.beside.iter().collect::<Vec<_>>(), false)?;
         }
         self.check_targets("first_leaders", &Vec::from_iter(self.cluster.first_leaders.values()), false)?;
-        for rule in &self.rules {
-            self.check_targets(&rule.name, &rule.fault.targets(), true)?;
-            check_share(&rule.name, &rule.fault)?;
+        for (at, rule) in self.rules.iter().enumerate() {
+            if self.rules[..at].iter().any(|other| other.name == rule.name) {
+                return Err(format!("two rules are called \"{}\"", rule.name));
+            }
+            all_steps(&rule.steps).into_iter().try_for_each(|step| self.check_step(&rule.name, step, true))?;
         }
         for planned in &self.faults {
             self.check_fault(&planned.name, &planned.fault)?;
             planned.after_rule.iter().try_for_each(|rule| self.check_awaited(&planned.name, rule))?;
         }
         for step in all_steps(&self.steps) {
-            let name = format!("the step of {}", step.line);
-            match &step.action {
-                Action::Fault(fault) => self.check_fault(&name, fault)?,
-                Action::Sql(statement) => {
-                    self.check_targets(&name, &statement.node.iter().collect::<Vec<_>>(), false)?;
-                }
-                Action::Wait(Wait { until: Until::Up(target) | Until::Down(target), .. }) => {
-                    self.check_targets(&name, &[target], false)?;
-                }
-                Action::Wait(Wait { until: Until::Fired(rule), .. }) => self.check_awaited(&name, rule)?,
-                _ => {}
-            }
+            self.check_step(&format!("the step of {}", step.line), step, false)?;
         }
         self.check_branches()
+    }
+
+    fn check_step(&self, name: &str, step: &Step, in_rule: bool) -> Result<(), String> {
+        match &step.action {
+            Action::Fault(fault) if in_rule => {
+                self.check_targets(name, &fault.targets(), true)?;
+                check_share(name, fault)
+            }
+            Action::Fault(fault) => self.check_fault(name, fault),
+            Action::Sql(statement) => self.check_targets(name, &Vec::from_iter(&statement.node), in_rule),
+            Action::Wait(Wait { until: Until::Up(target) | Until::Down(target), .. }) => {
+                self.check_targets(name, &[target], in_rule)
+            }
+            Action::Wait(Wait { until: Until::Fired(rule), .. }) => self.check_awaited(name, rule),
+            _ => Ok(()),
+        }
     }
 
     fn check_awaited(&self, name: &str, rule: &str) -> Result<(), String> {

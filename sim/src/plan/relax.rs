@@ -10,6 +10,7 @@
 //! | Other timeouts | The [deadline](super::deadline), or 3 more minutes if the step may never end | The same |
 //! | `happened` | Only reported | Not checked |
 //! | `rows`, `returns`, `check` | Compared, unless timing may change the rows | Not compared |
+//! | The same in a script at a breakpoint | Also compared if they read `sys.fills`, or follow a sleep or a fault. Not compared if the fill stands at another row than as written. | Not compared |
 //! | `holds` | Checked, unless timing may change the rows | The same |
 //! | The result snapshot | Compared, unless timing may change the rows | Compared only by `sim upgrade` |
 //! | Other snapshots | Not compared | Not compared |
@@ -39,6 +40,8 @@ const USUAL_MS: u64 = 60_000;
 const STEP_EXTRA_MS: u64 = 180_000;
 /// The time of a relaxed step that may never end.
 pub(crate) const FRAGILE_STEP: Period = Period::ms(USUAL_MS + STEP_EXTRA_MS);
+/// The system tables that show how far a fill is.
+const FILL_TABLES: &[&str] = &["sys.fills", "sys.fill_regions", "sys.fill_positions"];
 /// The time that the run gets in addition.
 const RUN_EXTRA_MS: u64 = 600_000;
 
@@ -64,12 +67,12 @@ impl Plan {
     }
 
     pub(crate) fn closes_replicas(&self) -> bool {
-        self.steps.iter().any(|step| overlap::intrusion_of(&step.action) == Some("close"))
+        self.steps.iter().chain(self.scripted_steps()).any(|step| overlap::intrusion_of(&step.action) == Some("close"))
     }
 
     /// Whether a step of the plan starts a fill.
     pub fn has_fill(&self) -> bool {
-        statements(&self.steps)
+        statements(all_steps(&self.steps))
             .iter()
             .any(|one| matches!(kind(&one.sql), Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink)))
     }
@@ -104,8 +107,9 @@ pub(super) fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
         one.node.is_none() && clients.get(one.client.as_deref().unwrap_or(STEPS)).is_none_or(|it| it.protocol.is_none())
     };
     let is_open = |one: &Statement| !can_retry(one) || one.accepts(&[UNKNOWN_OUTCOME, PARTIAL]);
-    let loses_answers = statements(&plan.steps).iter().any(|one| is_open(one) && one.unknown != Unknown::Ignore);
-    let has_ttl = statements(&plan.steps).iter().any(|one| sets_ttl(&one.sql));
+    let sent = statements(plan.listed_steps());
+    let loses_answers = sent.iter().any(|one| is_open(one) && one.unknown != Unknown::Ignore);
+    let has_ttl = sent.iter().any(|one| sets_ttl(&one.sql));
 
     let mut dropped = Vec::new();
     plan.expect.holds.retain(|held| {
@@ -119,7 +123,7 @@ pub(super) fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
         false
     });
     let lines = Vec::from_iter(
-        all_steps(&plan.steps).into_iter().filter(|step| expects_rows(step)).map(|step| step.line.to_string()),
+        plan.listed_steps().into_iter().filter(|step| expects_rows(step)).map(|step| step.line.to_string()),
     );
     if !lines.is_empty() {
         dropped.push(format!(
@@ -137,7 +141,10 @@ pub(super) fn relax_and_tell(plan: &mut Plan) -> Vec<String> {
     plan.expect.may_idle = true;
     plan.budget.ms = plan.budget.ms.saturating_add(RUN_EXTRA_MS);
     let checker = of_checks(&plan.steps);
-    each_step(&mut plan.steps, &mut |step| relax_step(step, checker, &can_retry));
+    each_step(&mut plan.steps, &mut |step| relax_step(step, Some(checker), &can_retry));
+    for rule in &mut plan.rules {
+        each_step(rule.script_mut(), &mut |step| relax_step(step, None, &can_retry));
+    }
     dropped
 }
 
@@ -152,7 +159,8 @@ fn expects_rows(step: &Step) -> bool {
     }
 }
 
-fn relax_step(step: &mut Step, checker: &str, can_retry: &impl Fn(&Statement) -> bool) {
+/// Without a `checker`, a `check` has the client of the other steps.
+fn relax_step(step: &mut Step, checker: Option<&str>, can_retry: &impl Fn(&Statement) -> bool) {
     match &mut step.action {
         Action::Sql(statement) => relax_statement(statement, can_retry),
         Action::Load(load) if load.unknown != Unknown::Ignore => {
@@ -160,7 +168,7 @@ fn relax_step(step: &mut Step, checker: &str, can_retry: &impl Fn(&Statement) ->
         }
         Action::Check(sql) => {
             let mut statement =
-                Statement { sql: sql.clone(), client: Some(checker.to_string()), ..Statement::default() };
+                Statement { sql: sql.clone(), client: checker.map(String::from), ..Statement::default() };
             relax_statement(&mut statement, can_retry);
             step.action = Action::Sql(statement);
         }
@@ -170,11 +178,7 @@ fn relax_step(step: &mut Step, checker: &str, can_retry: &impl Fn(&Statement) ->
 }
 
 fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) -> bool) {
-    // The oracles check these answers against the model, which knows what the fault changed.
-    (statement.rows, statement.returns) = (None, None);
-    if statement.one_of.iter().all(|answer| answer.error.is_none()) {
-        statement.one_of.clear();
-    }
+    drop_expected_rows(statement);
     if statement.accepts(&[DEADLINE, UNKNOWN_OUTCOME, PARTIAL]) || statement.unknown == Unknown::Ignore {
         return;
     }
@@ -187,6 +191,14 @@ fn relax_statement(statement: &mut Statement, can_retry: &impl Fn(&Statement) ->
         statement.within = statement.within.max(Some(Period::ms(timeout.as_millis() as u64)));
     }
     (statement.within, statement.unknown) = (extended(statement.within, statement.unknown), Unknown::Retry);
+}
+
+/// The oracles still check the answer against the model, which knows what has changed the rows.
+pub(crate) fn drop_expected_rows(statement: &mut Statement) {
+    (statement.rows, statement.returns) = (None, None);
+    if statement.one_of.iter().all(|answer| answer.error.is_none()) {
+        statement.one_of.clear();
+    }
 }
 
 fn extended(within: Option<Period>, unknown: Unknown) -> Option<Period> {
@@ -224,8 +236,17 @@ pub(crate) fn depends_on_timing(sql: &str) -> bool {
     facts(sql).is_some_and(|facts| facts.reads_cluster() || facts.is_volatile())
 }
 
-fn statements(steps: &[Step]) -> Vec<&Statement> {
-    let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
+/// Whether drawn options or the time may change the answer, although the fill stands at a known row.
+pub(super) fn varies_at_a_breakpoint(sql: &str) -> bool {
+    facts(sql).is_some_and(|facts| {
+        let reads_only_fills =
+            facts.reads.iter().all(|name| FILL_TABLES.contains(&name.as_str()) || !name.starts_with("sys."));
+        facts.is_volatile() || facts.reads_cluster() && !(facts.kind == Kind::Query && reads_only_fills)
+    })
+}
+
+fn statements(steps: Vec<&Step>) -> Vec<&Statement> {
+    let statements = steps.into_iter().filter_map(|step| match &step.action {
         Action::Sql(statement) => Some(statement),
         _ => None,
     });
@@ -270,7 +291,7 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
     #[test]
     fn a_relaxed_plan_retries_and_keeps_only_what_holds_under_any_fault() {
         let plan = relaxed("");
-        let all = statements(&plan.steps);
+        let all = statements(plan.listed_steps());
         assert_eq!((all[0].unknown, all[0].rows, all[0].within), (Unknown::Retry, None, Some(Period::ms(240_000))));
         assert_eq!((all[1].sql.as_str(), all[1].within), ("WAIT FOR MATERIALIZED VIEW v", Some(Period::ms(185_000))));
         assert_eq!((all[2].sql.as_str(), all[3].unknown), ("SELECT * FROM sys.jobs", Unknown::Ignore));
@@ -283,7 +304,7 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
     fn a_postgres_client_ignores_an_unknown_outcome_because_it_cannot_retry() {
         let client = "[cluster.clients]\npg = { protocol = \"postgres\", user = \"u\", password = \"p\" }\n";
         let plan = relaxed(&format!("{client}[[step]]\nsql = \"DROP TABLE u\"\nclient = \"pg\"\n"));
-        let all = statements(&plan.steps);
+        let all = statements(plan.listed_steps());
         assert_eq!((all[4].unknown, all[5].unknown), (Unknown::Retry, Unknown::Ignore));
         assert!(plan.expect.holds.is_empty(), "the statement may have been lost");
     }
@@ -319,7 +340,7 @@ happened = ["a fill was resumed exactly once", "a view failed at most 2 times"]
     #[test]
     fn a_step_that_expects_an_unknown_outcome_is_not_retried() {
         let plan = relaxed("[[step]]\nsql = 'DELETE FROM u'\nwithin = '200ms'\nerror = 'unknown_outcome'");
-        let last = statements(&plan.steps)[5];
+        let last = statements(plan.listed_steps())[5];
         assert_eq!((last.unknown, last.within), (Unknown::Fail, Some(Period::ms(200))));
         assert!(plan.expect.holds.is_empty(), "another fault may decide whether it is applied");
     }

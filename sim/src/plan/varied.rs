@@ -8,24 +8,26 @@
 //!
 //! Fills, topics and workloads advance in the background. With one of them, comparing stops at a sleep, a wait or a
 //! fault. It resumes at the next FLUSH, WAIT FOR, or wait for a ready view.
+//!
+//! A script keeps its breakpoint, so its rows are compared wherever it expects them, also those of `sys.fills`. The run
+//! drops them if the drawn options have stopped the fill at another row.
 
-use super::relax::{depends_on_timing, relax_and_tell, sets_ttl};
+use super::relax::{depends_on_timing, relax_and_tell, sets_ttl, varies_at_a_breakpoint};
 use super::{Origin, Plan};
 use crate::scenario::answer::{DEADLINE, PARTIAL, UNKNOWN_OUTCOME};
-use crate::scenario::fault::properties::Role;
 use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Action, Rule, Step, Unknown, Until};
+use crate::scenario::{Action, Rule, Statement, Step, Unknown, Until};
 use crate::statement::{Kind, kind};
 
 /// Drawn options may swap files every few milliseconds. Scans after each swap would take most of the run.
 const SCAN_PERCENT: u64 = 10;
 
 impl Plan {
-    /// Lets the batches in flight race each rule in a fill.
+    /// Lets the batches in flight race each lone fault in a fill.
     pub(crate) fn free_the_races(&mut self) {
-        for rule in &mut self.rules {
-            rule.race = matches!(rule.on, crate::scenario::trigger::Trigger::Fill(_));
+        for rule in self.rules.iter_mut().filter(|rule| !rule.is_script()) {
+            rule.race = matches!(rule.on, Trigger::Fill(_));
         }
     }
 
@@ -46,6 +48,7 @@ impl Plan {
             self.expect.holds.clear();
         } else {
             self.restore_expected_rows(&written);
+            self.restore_rows_of_scripts(&written);
         }
         self.note_dropped(&written.demands());
     }
@@ -60,9 +63,12 @@ impl Plan {
             Action::Load(load) => load.unknown == Unknown::Ignore,
             _ => false,
         };
-        let is_timed =
-            |rule: &Rule| rule.fault.properties().role == Role::Statement && !matches!(rule.on, Trigger::Fill(_));
-        all_steps(&self.steps).into_iter().any(is_open) || self.rules.iter().any(is_timed)
+        // A wait in a script times out because of the hold.
+        let is_wait =
+            |step: &&Step| matches!(&step.action, Action::Sql(one) if kind(&one.sql).is_some_and(Kind::is_wait));
+        let mut steps = all_steps(&self.steps).into_iter().chain(self.scripted_steps().filter(|step| !is_wait(step)));
+        let is_timed = |rule: &Rule| rule.is_a_client() && !matches!(rule.on, Trigger::Fill(_));
+        steps.any(is_open) || self.rules.iter().any(is_timed)
     }
 
     /// The name and the value of each drawn setting.
@@ -109,17 +115,39 @@ impl Plan {
                 _ => {}
             }
 
-            let Action::Sql(statement) = &mut step.action else { return };
-            match original {
-                _ if is_timed || depends_on_timing(&statement.sql) => {}
-                Action::Sql(one) => {
-                    statement.rows = one.rows;
-                    statement.returns.clone_from(&one.returns);
-                    statement.one_of.clone_from(&one.one_of);
-                }
-                Action::Check(_) => statement.rows = Some(0),
-                _ => {}
+            if let Action::Sql(statement) = &mut step.action
+                && !is_timed
+                && !depends_on_timing(&statement.sql)
+            {
+                restore(statement, original);
             }
         });
+    }
+
+    fn restore_rows_of_scripts(&mut self, written: &Plan) {
+        for (rule, written) in self.rules.iter_mut().zip(&written.rules).filter(|(rule, _)| rule.is_exact()) {
+            let mut originals = all_steps(written.script()).into_iter();
+            each_step(rule.script_mut(), &mut |step| {
+                let original = &originals.next().expect("relaxing keeps every step").action;
+                if let Action::Sql(statement) = &mut step.action
+                    && !varies_at_a_breakpoint(&statement.sql)
+                {
+                    restore(statement, original);
+                }
+            });
+        }
+    }
+}
+
+/// Makes a relaxed statement expect the rows that its `original` step does.
+fn restore(statement: &mut Statement, original: &Action) {
+    match original {
+        Action::Sql(one) => {
+            statement.rows = one.rows;
+            statement.returns.clone_from(&one.returns);
+            statement.one_of.clone_from(&one.one_of);
+        }
+        Action::Check(_) => statement.rows = Some(0),
+        _ => {}
     }
 }

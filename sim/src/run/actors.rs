@@ -30,17 +30,18 @@ pub(super) struct Actors<'a> {
 
 impl<'a> Actors<'a> {
     /// Spawns the workloads. The steps run while `ended` is polled.
-    pub(super) fn start(plan: &'a Plan, parts: &Parts, skips: &Skips) -> Actors<'a> {
-        let Parts { cluster, clients, injector, .. } = parts;
+    pub(super) fn start(plan: &'a Plan, parts: &Parts, skips: &Skips, (beside, failures): Background) -> Actors<'a> {
+        let Parts { clients, injector, .. } = parts;
         let (hub, injector) = (clients.hub().clone(), injector.clone());
-        let (beside, failures) = Beside::new();
         let workloads = spawn_workloads(plan, &hub, clients, &beside);
-        let mut steps =
-            Steps::new(cluster.clone(), hub.clone(), clients.clone(), injector.clone(), beside.clone(), skips.clone());
+        let mut steps = Steps::new(parts, beside.clone(), skips.clone());
         let ended = Box::pin(async move { run_actors(plan, &hub, &injector, &mut steps, workloads).await });
         Actors { ended, failures, beside }
     }
 }
+
+/// The tasks beside the steps, and the receiver of their failures.
+type Background = (Beside, mpsc::UnboundedReceiver<Failed>);
 
 /// A workload's name and task.
 type Workload = (String, JoinHandle<Result<(), Failed>>);
@@ -83,7 +84,8 @@ async fn run_actors(
 ) -> Result<bool, Failed> {
     let mut is_whole = excuse_timeout(hub, steps.run(&plan.steps).await)?;
 
-    // A workload whose rule has not fired by the end of all others never starts.
+    // A workload whose rule has not fired by the end of all others never starts. A script may still start one.
+    injector.until_scripts_end().await;
     while let Some(at) = workloads.iter().position(|(name, _)| !hub.holds_workload(name)) {
         let (_, task) = workloads.remove(at);
         let ended = task.await.map_err(|err| Failed::new(Outcome::Harness, err.to_string()))?;
@@ -92,6 +94,7 @@ async fn run_actors(
 
     until_removals_fire(plan, hub).await;
     injector.until_rules_had_their_turns().await;
+    injector.until_scripts_end().await;
     if plan.wait_for_faults {
         injector.until_faults_end().await;
     }

@@ -31,6 +31,7 @@ use crate::oracle::rows_routed_to;
 use crate::plan::Plan;
 use crate::scenario::batch_size::{SILENT_ROWS_MAX, Source, Watch, rows_before};
 use crate::scenario::fault::Fault;
+use crate::scenario::rule_steps::lone;
 use crate::scenario::steps::{all_steps, retain_steps};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{self, Action, DrawnRule, Load, Rule, Scenario, Step, Until, data, rule_sql};
@@ -91,18 +92,24 @@ impl Census {
 
 /// The parts of a scenario that decide its rows, on the smallest cluster that can hold its tables.
 fn plan_of(cell: &Scenario) -> Plan {
-    let mut steps = cell.steps.clone();
-    retain_steps(&mut steps, &|step| match &step.action {
+    let is_counted = |step: &Step| match &step.action {
         Action::Sql(statement) => statement.error.is_none() && decides_rows(&statement.sql),
         Action::Wait(wait) => matches!(wait.until, Until::Ready(_)),
         Action::Load(_) | Action::Produce(_) | Action::Join(_) | Action::Sleep(_) | Action::Repeat { .. } => true,
+        Action::Fault(fault) => matches!(fault, Fault::Sql(_)),
         _ => false,
-    });
+    };
+    let mut steps = cell.steps.clone();
+    retain_steps(&mut steps, &is_counted);
 
     // The rules keep their indexes. A `heal` stands for any fault.
     let without_fault = |DrawnRule { rule, nth_most }: &DrawnRule| {
-        let fault = if matches!(rule.fault, Fault::Sql(_)) { rule.fault.clone() } else { Fault::Heal };
-        DrawnRule { rule: Rule { fault, at_once: false, after: None, ..rule.clone() }, nth_most: *nth_most }
+        let mut steps = rule.steps.clone();
+        retain_steps(&mut steps, &|step| is_counted(step) && !matches!(step.action, Action::Sleep(_)));
+        if steps.is_empty() {
+            steps = lone(Fault::Heal);
+        }
+        DrawnRule { rule: Rule { steps, at_once: false, after: None, ..rule.clone() }, nth_most: *nth_most }
     };
     let rules = cell.rules.iter().map(without_fault).collect();
 
@@ -148,8 +155,7 @@ async fn count(plan: Plan, directory: &Path) -> Option<Vec<Source>> {
     let cluster = started.await.ok()?;
     cluster.bootstrap().await.ok()?;
 
-    let unsent =
-        Vec::from_iter(counter.rules().map(|(_, rule)| rule).filter(|rule| matches!(rule.fault, Fault::Sql(_))));
+    let unsent = Vec::from_iter(counter.rules().map(|(_, rule)| rule).filter(|rule| rule.is_a_client()));
     let session = cluster.clients().session();
     let client = Client { counter: &counter, cluster, session, started: Vec::new(), unsent };
     let _ = timeout(plan.budget.duration(), client.run()).await;
@@ -218,6 +224,11 @@ impl<'a> Client<'a> {
             // A started wait may need a later step.
             Action::Sql(statement) if statement.start.is_some() && kind(&statement.sql).is_some_and(Kind::is_wait) => {}
             Action::Sql(statement) => self.send(&statement.sql).await,
+            Action::Fault(Fault::Sql(sql)) => {
+                for sql in rule_sql::statements(sql).iter().filter(|sql| decides_rows(sql)) {
+                    self.send(sql).await;
+                }
+            }
             Action::Load(load) => _ = self.load(load).await,
             Action::Produce(produce) => _ = self.cluster.kafka().map(|kafka| kafka.produce(produce)),
             Action::Sleep(time) => sleep(time.duration()).await,
@@ -236,9 +247,8 @@ impl<'a> Client<'a> {
         while let Some(at) = self.unsent.iter().position(|rule| self.counter.has_begun(rule))
             && !self.is_done()
         {
-            let Fault::Sql(sql) = &self.unsent.remove(at).fault else { continue };
-            for sql in rule_sql::statements(sql).iter().filter(|sql| decides_rows(sql)) {
-                self.send(sql).await;
+            for step in all_steps(&self.unsent.remove(at).steps) {
+                self.act(&step.action).await;
             }
         }
     }

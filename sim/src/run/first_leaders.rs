@@ -26,10 +26,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 impl Cluster {
     /// The node of the most specific entry that has the region.
     pub(super) fn first_leader(&self, region: RegionId, table: &str) -> Option<NodeId> {
-        let mut entries = self.first_leaders().iter();
-        let (_, node) =
-            entries.find(|(regions, _)| regions.contain(&region.to_string(), &|_| Some(table.into()), None))?;
-        Some(NodeId(node.node()?.into()))
+        crate::scenario::first_leader(self.first_leaders(), region, table)
     }
 
     /// Delays the answer that a replica was created, unless a fault has given it another `fate`.

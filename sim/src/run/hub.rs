@@ -110,7 +110,7 @@ pub(crate) struct State {
     pub under_way: BTreeSet<String>,
     /// The budget has ended during a wait of the simulator. That wait gives up at its next probe.
     pub is_over_budget: bool,
-    /// The step that runs now.
+    /// The scenario's own step that runs now.
     pub(super) step: Option<Step>,
     /// What has become of each demand so far.
     pub(super) account: Account,
@@ -172,7 +172,7 @@ impl Hub {
             model,
             oracles: Oracles::new(plan),
             tally: Tally::new(&plan.expect.happened),
-            story: Story::of(crate::scenario::steps::all_steps(&plan.steps).into_iter().map(|step| step.id())),
+            story: Story::of(plan.listed_steps().into_iter().map(Step::id)),
             journal: Journal::new(plan),
             misses: Misses::default(),
             impairments: Impairments::default(),

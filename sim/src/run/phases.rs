@@ -23,7 +23,7 @@ use super::ending::{Catalog, Finale};
 use super::hub::{Firing, Hub, now};
 use super::inject::{Injector, Listener};
 use super::simulate::{Ended, Parts, Run};
-use super::steps::Failed;
+use super::steps::{Beside, Failed, Steps};
 use super::watch::Recorder;
 use super::{calm, checks, meter, probes, scans, scrub, work};
 use crate::draw::Draws;
@@ -57,12 +57,13 @@ impl Run {
         is_over_budget: oneshot::Receiver<()>,
     ) -> Result<bool, Failed> {
         self.start(plan, directory).await?;
-        self.spawn_background(plan, fired, swapped);
+        let (beside, failures) = Beside::new();
+        self.spawn_background(plan, &beside, fired, swapped);
         let Parts { cluster, clients, injector, .. } = self.parts();
         let finale = Finale::new(cluster.clone(), clients.clone(), injector.clone(), plan);
         let (hub, injector) = (self.hub.clone(), injector.clone());
 
-        let mut actors = Actors::start(plan, self.parts(), &self.skips);
+        let mut actors = Actors::start(plan, self.parts(), &self.skips, (beside, failures));
         let acted = self.act_under_faults(plan, &finale, &mut actors, is_over_budget).await;
         let is_whole = self.check_beside_lasting_faults(plan, &finale, acted).await?;
 
@@ -131,12 +132,13 @@ impl Run {
     fn spawn_background(
         &self,
         plan: &Plan,
+        beside: &Beside,
         fired: mpsc::UnboundedReceiver<Firing>,
         swapped: mpsc::UnboundedReceiver<(NodeId, RegionId)>,
     ) {
         let (hub, Parts { cluster, injector, .. }) = (&self.hub, self.parts());
         madsim::task::spawn(free_finished_tasks());
-        madsim::task::spawn(injector.clone().serve_rules(fired));
+        madsim::task::spawn(Steps::new(self.parts(), beside.clone(), self.skips.clone()).serve_rules(fired));
         if !plan.cluster.first_leaders.is_empty() {
             madsim::task::spawn(super::first_leaders::serve(cluster.clone(), hub.clone()));
         }
@@ -177,11 +179,17 @@ impl Run {
             finale.until_step_is_not_owed(plan).await
         });
         let outlasts = outlasts(plan);
-        let mut is_stuck = false;
+        let (mut is_stuck, mut are_rules_whole) = (false, true);
         let ended = loop {
+            // The failure of a rule changes the hub's pulse, which polls this. It comes first, because steps rely on rules.
+            let rule_failure = poll_fn(|_| hub.state().rules.take_failure().map_or(Poll::Pending, Poll::Ready));
             tokio::select! {
                 biased;
-                ended = &mut actors.ended => break ended,
+                failed = rule_failure => match excuse_timeout(hub, self.skips.pass_over(None, Err(failed))) {
+                    Ok(is_whole) => are_rules_whole &= is_whole,
+                    Err(failed) => break Err(failed),
+                },
+                ended = &mut actors.ended => break ended.map(|is_whole| is_whole && are_rules_whole),
                 failed = &mut out_of_work => break Err(failed),
                 _ = &mut is_over_budget => {
                     let failed = budget_failure(plan, hub);
@@ -256,13 +264,16 @@ impl Run {
         Ok(Catalog::Kept)
     }
 
-    /// Begins the calm, and waits for the statements that rules have sent.
+    /// Begins the calm, and waits for the steps and the statements that rules have begun.
     async fn lift_faults(&self) -> Result<(), Failed> {
         let injector = &self.parts().injector;
         self.hub.note("calm", "all faults are lifted");
         self.hub.state().under_way.insert("the checks after the faults".to_string());
         injector.calm();
-        self.skips.pass_over(None, injector.answered().await)
+        injector.until_scripts_end().await;
+        let answered = injector.answered().await;
+        let of_rule = self.hub.state().rules.take_failure();
+        self.skips.pass_over(None, of_rule.map_or(answered, Err))
     }
 
     /// Waits until the cluster converges. The inner error says that the catalog cannot be read.

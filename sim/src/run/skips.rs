@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::hub::Hub;
 use crate::outcome::account::{Demand, Kind, Need, Skip};
 use crate::outcome::cause::Failed;
-use crate::plan::{Leeway, Plan};
+use crate::plan::{Leeway, Origin, Plan};
 use crate::scenario::Step;
 
 /// The demand of a step that expects nothing else.
@@ -20,11 +20,23 @@ pub(super) struct Skips {
     hub: Hub,
     plan: Arc<Plan>,
     has_any: Arc<AtomicBool>,
+    /// For the steps of a script: whether its fill stands at the written row.
+    is_at_written_row: Option<bool>,
 }
 
 impl Skips {
     pub(super) fn new(plan: &Plan, hub: &Hub) -> Skips {
-        Skips { hub: hub.clone(), plan: Arc::new(plan.clone()), has_any: Arc::default() }
+        Skips { hub: hub.clone(), plan: Arc::new(plan.clone()), has_any: Arc::default(), is_at_written_row: None }
+    }
+
+    /// The same for the steps of a script.
+    pub(super) fn in_script(&self, is_at_written_row: bool) -> Skips {
+        Skips { is_at_written_row: Some(is_at_written_row), ..self.clone() }
+    }
+
+    /// False if drawn options have stopped the script's fill at another row than its author expects.
+    pub(super) fn compares_rows(&self) -> bool {
+        self.plan.origin != Origin::Varied || self.is_at_written_row != Some(false)
     }
 
     /// Whether a step was passed over. Later expectations may rely on it.
@@ -35,7 +47,9 @@ impl Skips {
     /// Turns a forgiven failure of `step` into a success. Without a step, the statement of a rule has `ended`.
     pub(super) fn pass_over(&self, step: Option<&Step>, ended: Result<(), Failed>) -> Result<(), Failed> {
         let Err(failed) = ended else { return Ok(()) };
-        if !Leeway(&self.plan).passes_over(step, &failed, self.has_any()) {
+        let is_wrong =
+            |step: &&Step| self.is_at_written_row == Some(true) && Leeway::is_wrong_at_breakpoint(step, &failed);
+        if !Leeway(&self.plan).passes_over(step.filter(|step| !is_wrong(step)), &failed, self.has_any()) {
             return Err(failed);
         }
         self.has_any.store(true, Ordering::Relaxed);

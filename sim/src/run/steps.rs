@@ -1,4 +1,7 @@
-//! The steps of a scenario, one after the other: each waits for the one before, and its failure ends the run.
+//! Runs a list of steps, the scenario's own or a [rule's](rules). Each waits for the one before, and its failure ends the
+//! run.
+
+mod rules;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -7,31 +10,33 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use engine::frontend::Output;
-use engine::types::NodeId;
+use engine::types::{NodeId, RegionId};
 use engine::{Error, Result};
 use madsim::task::JoinHandle;
 use tokio::sync::{mpsc, watch};
 
 use super::answers::{self, one_line};
 use super::clients::Clients;
-use super::hub::{Hub, It, State, now};
+use super::hub::{Firing, Hub, It, State, now};
 use super::inject::{Injector, Seek};
 use super::probes;
 use super::refusal::Before;
+use super::simulate::Parts;
 use super::skips::Skips;
 use crate::outcome::Outcome;
 use crate::outcome::account::{Demand, Skip};
 pub(super) use crate::outcome::cause::Failed;
 use crate::outcome::effect::{Effect, Unit};
 use crate::outcome::line::Line;
-use crate::plan::relax::FRAGILE_STEP;
+use crate::plan::relax::{FRAGILE_STEP, drop_expected_rows};
 use crate::run::cluster::Cluster;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::clients::{CHECK, STEPS, of_checks};
+use crate::scenario::fault::Fault;
 use crate::scenario::overlap::Operation;
 use crate::scenario::period::Period;
 use crate::scenario::steps::setup_len;
-use crate::scenario::target::Target;
+use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::{Action, Load, Statement, Step, Unknown, Until, Wait, data};
 use crate::statement::{Kind, kind};
 use crate::text::counted;
@@ -93,7 +98,7 @@ impl Beside {
     }
 }
 
-/// Runs the steps.
+/// Runs one list of steps.
 pub(crate) struct Steps {
     cluster: Cluster,
     hub: Hub,
@@ -104,36 +109,40 @@ pub(crate) struct Steps {
     started: BTreeMap<String, JoinHandle<Result<(), Failed>>>,
     /// How many events of each condition earlier waits have used up.
     waited: BTreeMap<usize, u64>,
-    /// The client of the `check` steps.
-    checker: &'static str,
+    /// The client of the steps that name none, and that of the `check` steps.
+    client: String,
+    checker: String,
+    /// The rule whose steps these are. None: they are the scenario's own.
+    fired: Option<Arc<Firing>>,
+    /// A fill waits for these steps. So they get no held time back, which would never end.
+    holds_a_fill: bool,
+    /// The rule's first step has found its victim dead, so the other steps do not run.
+    is_taken_back: bool,
 }
 
 impl Steps {
     /// A runner before its first step.
-    pub(super) fn new(
-        cluster: Cluster,
-        hub: Hub,
-        clients: Clients,
-        injector: Injector,
-        beside: Beside,
-        skips: Skips,
-    ) -> Steps {
+    pub(super) fn new(Parts { cluster, clients, injector, .. }: &Parts, beside: Beside, skips: Skips) -> Steps {
         Steps {
-            cluster,
-            hub,
-            clients,
-            injector,
+            cluster: cluster.clone(),
+            hub: clients.hub().clone(),
+            clients: clients.clone(),
+            injector: injector.clone(),
             beside,
             skips,
             started: BTreeMap::new(),
             waited: BTreeMap::new(),
-            checker: CHECK,
+            client: STEPS.to_string(),
+            checker: CHECK.to_string(),
+            fired: None,
+            holds_a_fill: false,
+            is_taken_back: false,
         }
     }
 
     /// Runs the steps, then waits for the background steps that no step has joined.
     pub(crate) async fn run(&mut self, steps: &[Step]) -> Result<(), Failed> {
-        self.checker = of_checks(steps);
+        self.checker = of_checks(steps).to_string();
         let (setup, rest) = steps.split_at(setup_len(steps));
         let set_up = self.in_order(setup).await;
         self.beside.is_set_up.send_replace(true);
@@ -160,11 +169,36 @@ impl Steps {
         if matches!(step.action, Action::Ending(_)) {
             return Ok(());
         }
-        let at_line = |failed: Failed| failed.at_line(&step.line);
+        // A lone fault has no line, so reports name only its rule.
+        if self.fired.as_ref().is_some_and(|fired| !fired.is_script()) {
+            return self.act_on(step).await;
+        }
+
         let what = format!("the step of {}", step.line);
         self.hub.state().under_way.insert(what.clone());
-        self.hub.state().step = Some(step.clone());
+        self.set_running(Some(step));
         super::script::begun(step.id());
+        self.act_on(step).await?;
+        if waits_for_fills(step) {
+            let State { misses, model, .. } = &mut *self.hub.state();
+            misses.note_wait(model);
+        }
+        self.hub.state().under_way.remove(&what);
+        self.set_running(None);
+        super::script::done(step.id());
+        self.hub.record_progress();
+        self.hub.note("step", &format!("step of {} done", step.line));
+        Ok(())
+    }
+
+    fn set_running(&self, step: Option<&Step>) {
+        if self.fired.is_none() {
+            self.hub.state().step = step.cloned();
+        }
+    }
+
+    async fn act_on(&mut self, step: &Step) -> Result<(), Failed> {
+        let at_line = |failed: Failed| failed.at_line(&step.line);
         // The injector counts a fault, because only it knows whether the fault hits.
         let operation = Operation::of_step(&step.action);
         if let Some(operation) = operation {
@@ -192,7 +226,7 @@ impl Steps {
                 self.skips.pass_over(Some(step), waited)?;
             }
             Action::Check(sql) => {
-                let checked = check_as(&self.clients, self.checker, sql).await.map_err(at_line);
+                let checked = check_as(&self.clients, &self.checker, sql).await.map_err(at_line);
                 account_for(&self.hub, step.demand(), sql, checked.map(Ok))?;
             }
             Action::Measure(name) => {
@@ -209,23 +243,27 @@ impl Steps {
                     }
                 }
             }
-            Action::Fault(fault) => {
-                let told = self.injector.inject_step(step.id(), fault).await;
-                // The verdict takes this back if the fault has no effect by the end.
-                step.demand().iter().for_each(|demand| self.hub.account(demand, Ok(())));
-                self.hub.state().story.step(step.id(), told);
-            }
+            Action::Fault(fault) => self.inject(step, fault).await,
         }
-        if waits_for_fills(step) {
-            let State { misses, model, .. } = &mut *self.hub.state();
-            misses.note_wait(model);
-        }
-        self.hub.state().under_way.remove(&what);
-        self.hub.state().step = None;
-        super::script::done(step.id());
-        self.hub.record_progress();
-        self.hub.note("step", &format!("step of {} done", step.line));
         Ok(())
+    }
+
+    async fn inject(&mut self, step: &Step, fault: &Fault) {
+        let told = match &self.fired {
+            None => Some(self.injector.inject_step(step.id(), fault).await),
+            Some(fired) => self.injector.inject_fired(fired, step, fault).await,
+        };
+        match told {
+            None => self.is_taken_back = true,
+            Some(told) if self.fired.as_ref().is_none_or(|fired| fired.is_script()) => self.note_fault(step, told),
+            Some(_) => {}
+        }
+    }
+
+    fn note_fault(&self, step: &Step, told: String) {
+        // The verdict takes this back if the fault has no effect by the end.
+        step.demand().iter().for_each(|demand| self.hub.account(demand, Ok(())));
+        self.hub.state().story.step(step.id(), told);
     }
 
     async fn join(&mut self, name: &str, started: JoinHandle<Result<(), Failed>>) -> Result<(), Failed> {
@@ -239,17 +277,24 @@ impl Steps {
             let failed = wrong("`node` matches no node at this time".to_string()).at_line(&step.line);
             return self.skips.pass_over(Some(step), Err(failed));
         }
-        let (line, demand) = (step.line.clone(), step.demand());
-        let sent = Statement { within: statement.within.map(|within| self.time_of(within)), ..statement.clone() };
+        let (line, mut demand, holds_a_fill) = (step.line.clone(), step.demand(), self.holds_a_fill);
+        let mut sent = Statement { within: statement.within.map(|within| self.time_of(within)), ..statement.clone() };
+        sent.client.get_or_insert_with(|| self.client.clone());
+        if !self.skips.compares_rows() {
+            drop_expected_rows(&mut sent);
+            let is_dropped = !sent.answers().iter().any(Answer::is_expectation);
+            demand.take_if(|_| is_dropped).iter().for_each(|demand| self.hub.account(demand, Err(Skip::Varied)));
+        }
         let task = async move {
-            let checked = run_statement(clients, hub.clone(), &line, &sent, node).await;
+            let checked = run_statement(clients, hub.clone(), &line, &sent, node, holds_a_fill).await;
             account_for(&hub, demand, &sent.sql, checked.map_err(|failed| failed.at_line(&line)))
         };
         self.run_or_start(step, statement.start.as_ref(), operation, task).await
     }
 
     async fn load(&mut self, step: &Step, load: &Load, operation: Option<Operation>) -> Result<(), Failed> {
-        let task = run_load(self.clients.clone(), self.hub.clone(), step.line.clone(), load.clone());
+        let client = load.client.clone().or_else(|| Some(self.client.clone()));
+        let task = run_load(self.clients.clone(), self.hub.clone(), step.line.clone(), Load { client, ..load.clone() });
         let line = step.line.clone();
         let task = async move { task.await.map_err(|failed| failed.at_line(&line)) };
         self.run_or_start(step, load.start.as_ref(), operation, task).await
@@ -278,8 +323,13 @@ impl Steps {
 
     /// The nodes that `target` means now. `old leader` is the last leader that a fault has hit, in whatever state.
     fn nodes(&self, name: &str, target: &Target, seek: Seek) -> Vec<NodeId> {
-        let (name, seek) = if *target == Target::OldLeader { ("step", Seek::Any) } else { (name, seek) };
-        self.injector.seeking(seek).nodes(name, target, It::default())
+        let own_faults = self.fired.as_ref().map_or("step", |fired| fired.rule.as_str());
+        let (name, seek) = if *target == Target::OldLeader { (own_faults, Seek::Any) } else { (name, seek) };
+        self.injector.seeking(seek).nodes(name, target, self.it())
+    }
+
+    fn it(&self) -> It {
+        self.fired.as_ref().map_or_else(It::default, |fired| fired.it)
     }
 
     /// After a step was passed over, a later one may never end. It then gets the short time of such a step.
@@ -287,14 +337,15 @@ impl Steps {
         if within.duration() == PATIENCE && self.skips.has_any() { FRAGILE_STEP } else { within }
     }
 
-    /// The step gets back the time that a breakpoint has taken.
+    /// The step gets back the time that a breakpoint has taken, and that of a rule which it waits for.
     async fn wait_beside_holds(&mut self, wait: &Wait) -> Result<(), Failed> {
         let wait = &Wait { within: self.time_of(wait.within), ..wait.clone() };
         let mut within = wait.within.duration();
         loop {
             let held = self.hub.held_time();
             let waited = self.wait(wait, within).await;
-            if waited.is_ok() || self.hub.held_time() == held {
+            let has_fired = matches!(&wait.until, Until::Fired(rule) if self.hub.state().struck(rule) > 0);
+            if waited.is_ok() || self.holds_a_fill || self.hub.held_time() == held && !has_fired {
                 return waited;
             }
             within = (self.hub.held_time() - held).max(RETURNED_MIN);
@@ -354,7 +405,7 @@ impl Steps {
                 self.hub.state().unready(name).map_or(Ok(()), Err)
             }
             Until::Leader(regions) => {
-                let regions = self.hub.state().regions(regions);
+                let regions = self.regions(regions);
                 if regions.is_empty() {
                     return Err("there is no such region".into());
                 }
@@ -371,7 +422,7 @@ impl Steps {
                 Ok(())
             }
             Until::Converged(regions) => {
-                let regions = self.hub.state().regions(regions);
+                let regions = self.regions(regions);
                 if regions.is_empty() {
                     return Err("there is no such region".into());
                 }
@@ -397,8 +448,19 @@ impl Steps {
                 (seen > used).then_some(()).ok_or_else(|| format!("no {condition}"))
             }
             Until::Fired(rule) => {
-                (self.hub.state().struck(rule) > 0).then_some(()).ok_or_else(|| format!("rule {rule} has not fired"))
+                self.injector.settle_rules();
+                let state = self.hub.state();
+                let lack = if state.struck(rule) > 0 { "taken effect" } else { "fired" };
+                state.rules.has_taken_effect(rule).then_some(()).ok_or_else(|| format!("rule {rule} has not {lack}"))
             }
+        }
+    }
+
+    /// The existing regions that `names` means.
+    fn regions(&self, names: &Regions) -> Vec<RegionId> {
+        match names {
+            Regions::One(Region::It) => Vec::from_iter(self.it().region),
+            _ => self.hub.state().regions(names),
         }
     }
 }
@@ -467,6 +529,7 @@ async fn run_statement(
     line: &Line,
     statement: &Statement,
     node: Option<NodeId>,
+    holds_a_fill: bool,
 ) -> Result<Result<(), Skip>, Failed> {
     let client = statement.client.as_deref().unwrap_or(STEPS);
     let within = deadline_of(&clients, client, statement.within, statement.unknown);
@@ -490,7 +553,7 @@ async fn run_statement(
 
         // If the statement timed out while a breakpoint held a fill, repeat it for as long as that hold lasted.
         let is_late = answer.as_ref().is_err_and(has_timed_out);
-        if !(is_late && hub.held_time() > held && must_see_fills_end(&statement)) {
+        if holds_a_fill || !(is_late && hub.held_time() > held && must_see_fills_end(&statement)) {
             break answer;
         }
         within = (hub.held_time() - held).max(RETURNED_MIN);

@@ -186,7 +186,8 @@ pub(crate) fn durable(file: FileKind, step: StepKind, when: When) -> Trigger {
 /// A rule that fires once. In a fill, the batches in flight race it. [`Scenario::add_rule`] names it.
 pub(crate) fn rule(on: Trigger, nth: u64, fault: Fault) -> Rule {
     let race = matches!(on, Trigger::Fill(_));
-    Rule { name: String::new(), line: 0, on, nth, times: 1, after: None, at_once: false, race, each: None, fault }
+    let steps = super::rule_steps::lone(fault);
+    Rule { name: String::new(), line: 0, on, nth, times: 1, after: None, at_once: false, race, each: None, steps }
 }
 
 pub(crate) fn rule_in_fill(fill: &str, progress: &str, in_each_region: bool, fault: Fault) -> Rule {

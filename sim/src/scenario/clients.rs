@@ -92,10 +92,10 @@ pub(crate) fn settings<'a>(clients: &'a Clients, name: &str) -> Option<&'a Clien
     clients.get(name).or_else(|| clients.get(member(name)?.0))
 }
 
-/// The names that settings can apply to, sorted.
-pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a str> {
+/// The names that settings can apply to, sorted. `steps` has the inner steps too.
+pub(crate) fn names<'a>(steps: &[&'a Step], workloads: &'a [Workload]) -> Vec<&'a str> {
     let mut found: Vec<&str> = workloads.iter().map(|workload| workload.name.as_str()).collect();
-    for step in all_steps(steps) {
+    for step in steps {
         let client = match &step.action {
             Action::Sql(statement) => &statement.client,
             Action::Load(load) => &load.client,
@@ -111,9 +111,9 @@ pub(crate) fn names<'a>(steps: &'a [Step], workloads: &'a [Workload]) -> Vec<&'a
 }
 
 /// Whether a `load` step has the client called `name`.
-pub(super) fn loads(steps: &[Step], name: &str) -> bool {
+pub(super) fn loads(steps: &[&Step], name: &str) -> bool {
     let is_named = |client: &Option<String>| client.as_deref().unwrap_or(STEPS) == name;
-    all_steps(steps).iter().any(|step| matches!(&step.action, Action::Load(load) if is_named(&load.client)))
+    steps.iter().any(|step| matches!(&step.action, Action::Load(load) if is_named(&load.client)))
 }
 
 /// The clients of a workload are called `WORKLOAD/1`, `WORKLOAD/2` and so on.

@@ -13,6 +13,7 @@ mod load;
 mod names;
 mod progress;
 mod rules;
+mod scripts;
 mod sql;
 mod steps;
 
@@ -32,6 +33,7 @@ use super::language::{SCENARIO, SEED_MAX};
 use super::matrix::Cell;
 use super::position::{Problems, Source, fatal_problem};
 use super::raw::{self, Node, Shape};
+use super::steps::all_steps;
 use super::target::{Region, Regions, Target};
 use super::{Cluster, Scenario, Store, Unknown, Workload, implied};
 use crate::archive::Archive;
@@ -61,6 +63,7 @@ pub(super) fn scenario(
         has_wrong_sql: false,
         has_store: false,
         in_rule: false,
+        script_places: BTreeMap::new(),
         tasks: Vec::new(),
         unrolled: counter::Unrolled::default(),
     };
@@ -109,6 +112,8 @@ struct Decoder<'a> {
     has_store: bool,
     /// Whether the words `it` and `leader of it` mean something.
     in_rule: bool,
+    /// By the name of a rule: where each of its steps is written.
+    script_places: BTreeMap<String, Vec<Range<usize>>>,
     /// What a dry run replays, with the places.
     tasks: Vec<(Range<usize>, Task)>,
     unrolled: counter::Unrolled,
@@ -122,17 +127,23 @@ impl Decoder<'_> {
         let is_short = raw.has("sql");
         self.unknown = raw.get("unknown").unwrap_or(if is_short { Unknown::Retry } else { Unknown::Fail });
 
-        // Rules come first, because steps may wait for them.
+        // The names of the rules come first, because steps may wait for them.
         let numbered = |name| raw.items(name).iter().zip(1..);
-        let rules = numbered("on").filter_map(|(rule, number)| self.rule(rule, number)).collect();
+        let names = Vec::from_iter(numbered("on").map(|(rule, number)| self.rule_name(rule, number)));
+        let rules = Vec::from_iter(raw.items("on").iter().zip(names).filter_map(|(rule, name)| self.rule(rule, name)));
         let mut steps = self.sql_steps(raw.items("sql"));
 
         steps.extend(self.steps(raw.items("step"), ", which checks the statement's answer"));
         let workloads: Vec<_> = numbered("workload").filter_map(|(one, number)| self.workload(one, number)).collect();
-        raw.child("cluster").into_iter().for_each(|cluster| self.clients(cluster.items("clients"), &steps, &workloads));
+        let of_scripts = rules.iter().flat_map(|drawn| all_steps(drawn.rule.script()));
+        let listed = Vec::from_iter(all_steps(&steps).into_iter().chain(of_scripts));
+        raw.child("cluster")
+            .into_iter()
+            .for_each(|cluster| self.clients(cluster.items("clients"), &listed, &workloads));
         let storms = numbered("storm").filter_map(|(storm, number)| self.storm(storm, number)).collect();
         let expect = self.expect(raw);
         self.check_names();
+        self.check_scripts(&steps, &rules);
 
         let stated = raw.child("cluster").into_iter().flat_map(|cluster| cluster.items("options"));
         let line = |(one, raw): (&Workload, &Node)| (one.name.clone(), self.source.line(raw.span().start));

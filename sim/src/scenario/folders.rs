@@ -5,7 +5,6 @@ use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::steps::each_step;
 use super::{Action, Scenario};
 
 /// A project's folder of scenarios.
@@ -68,7 +67,7 @@ pub(crate) fn move_to(scenario: &mut Scenario, folder: &Path) -> Result<(), Stri
             Err(err) => moved = Err(err),
         }
     };
-    each_step(&mut scenario.steps, &mut |step| {
+    scenario.each_listed_step(&mut |step| {
         if let Action::Load(load) = &mut step.action
             && load.dialect.content.is_none()
         {

@@ -7,11 +7,10 @@ use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
 
 use super::build::statement;
-use super::fault::Fault;
 use super::period::Period;
 use super::steps::all_steps;
 use super::trigger::Trigger;
-use super::{Action, Rule, Scenario, Step, Until, Wait, rule_sql};
+use super::{Action, Rule, Scenario, Step, Until, Wait};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, job, kind, parse_on_storage};
 
@@ -58,9 +57,9 @@ pub(super) fn unawaited(scenario: &Scenario) -> Vec<(u32, String)> {
 
 /// Whether the rule fires in a fill, and may remove that fill or a table.
 pub(crate) fn removes_a_fill(rule: &Rule) -> bool {
-    let (Trigger::Fill(place), Fault::Sql(sql)) = (&rule.on, &rule.fault) else { return false };
+    let Trigger::Fill(place) = &rule.on else { return false };
     let drops_table = |sql: &str| matches!(parse_on_storage(sql), Some(Statement::DropTable { .. }));
-    rule_sql::statements(sql).iter().any(|sql| may_remove(sql, &place.fill, None) || drops_table(sql))
+    rule.statements().iter().any(|sql| may_remove(sql, &place.fill, None) || drops_table(sql))
 }
 
 fn fills(scenario: &Scenario) -> Vec<Fill> {
@@ -110,9 +109,7 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     }
 
     for drawn in &scenario.rules {
-        if let Fault::Sql(sql) = &drawn.rule.fault {
-            exists &= !rule_sql::statements(sql).iter().any(|sql| may_remove(sql, name, table.as_deref()));
-        }
+        exists &= !drawn.rule.statements().iter().any(|sql| may_remove(sql, name, table.as_deref()));
     }
     (exists && !ends_failed(scenario, name)).then(|| Fill { name: name.to_string(), line, table, is_sink, is_awaited })
 }
@@ -131,7 +128,7 @@ fn awaits(statement: &Statement, fill: &str) -> bool {
 }
 
 /// Whether the statement may remove the view `fill`, or the index `fill` of `table`.
-fn may_remove(sql: &str, fill: &str, table: Option<&str>) -> bool {
+pub(super) fn may_remove(sql: &str, fill: &str, table: Option<&str>) -> bool {
     let mut is_other_job = false;
     let numbered = job::with_id(sql, |name| {
         is_other_job = name != fill;

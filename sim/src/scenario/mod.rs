@@ -33,6 +33,7 @@ pub(crate) mod position;
 pub(crate) mod progress;
 mod raw;
 pub(crate) mod rule_sql;
+pub(crate) mod rule_steps;
 pub(crate) mod schema;
 pub(crate) mod script;
 mod sql_text;
@@ -63,7 +64,7 @@ use target::{Regions, Target};
 
 pub(crate) use file::{PLAN_BYTES_MAX, SCENARIO_BYTES_MAX, read_text, within_limit};
 pub use model::{Action, Scenario};
-pub(crate) use model::{Cluster, DrawnRule, FirstLeaders, Rule, Step, Storm, Workload, WorkloadKind};
+pub(crate) use model::{Cluster, DrawnRule, FirstLeaders, Rule, Step, Storm, Workload, WorkloadKind, first_leader};
 
 /// The stores of a stopped cluster, in an [archive](crate::archive).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use engine::options::Options;
+use engine::types::{NodeId, RegionId};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::fault::Fault;
 use super::fault::storm::StormKind;
 use super::period::Period;
 use super::script::Script;
-use super::steps::all_steps;
+use super::steps::{all_steps, each_step};
 use super::target::{Regions, Target};
 use super::trigger::Trigger;
 use super::{
@@ -81,8 +82,20 @@ impl Scenario {
     pub(crate) fn awaits_rule(&self, name: &str) -> bool {
         let waits =
             |step: &&Step| matches!(&step.action, Action::Wait(Wait { until: Until::Fired(rule), .. }) if rule == name);
-        all_steps(&self.steps).iter().any(waits)
+        self.listed_steps().iter().any(waits)
             || self.storms.iter().any(|storm| storm.after_rule.as_deref() == Some(name))
+    }
+
+    /// Its own steps and then those of its scripts, also inside of `repeat`.
+    pub(crate) fn listed_steps(&self) -> Vec<&Step> {
+        let of_scripts = self.rules.iter().flat_map(|drawn| all_steps(drawn.rule.script()));
+        all_steps(&self.steps).into_iter().chain(of_scripts).collect()
+    }
+
+    /// Changes each of the [listed steps](Scenario::listed_steps).
+    pub(crate) fn each_listed_step(&mut self, change: &mut impl FnMut(&mut Step)) {
+        each_step(&mut self.steps, change);
+        self.rules.iter_mut().for_each(|drawn| each_step(drawn.rule.script_mut(), change));
     }
 
     /// Whether it has a `measure` step, and so a cost snapshot.
@@ -142,6 +155,13 @@ pub struct Cluster {
 
 /// The nodes that win the first elections of regions. More specific entries sort first.
 pub(crate) type FirstLeaders = BTreeMap<Regions, Target>;
+
+/// The node of the most specific entry that has this region of `table`.
+pub(crate) fn first_leader(entries: &FirstLeaders, region: RegionId, table: &str) -> Option<NodeId> {
+    let has_it = |regions: &Regions| regions.contain(&region.to_string(), &|_| Some(table.into()), None);
+    let (_, node) = entries.iter().find(|(regions, _)| has_it(regions))?;
+    Some(NodeId(node.node()?.into()))
+}
 
 /// One step, with the line of the file that it stands on.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -235,9 +255,9 @@ pub struct Rule {
     pub race: bool,
     /// It counts and strikes once for each of these; none: once.
     pub each: Option<Each>,
-    /// What is done.
-    #[serde(rename = "do")]
-    pub fault: Fault,
+    /// What is done, in order: a [lone fault or a script](super::rule_steps).
+    #[serde(rename = "do", with = "super::rule_steps")]
+    pub steps: Vec<Step>,
 }
 
 impl Rule {

@@ -14,16 +14,17 @@
 //! The run's summary then says `against the order of the file`. `sim check` warns too, unless the order depends on the
 //! number of rows.
 
+pub(crate) mod hold;
+
 use std::collections::BTreeSet;
 
 use engine::sql::{Statement, WaitFor};
 
-use super::fault::Fault;
 use super::progress::{FillPlace, Progress};
 use super::steps::all_steps;
 use super::target::Region;
 use super::trigger::Trigger;
-use super::{Action, Each, Rule, Step, Until, rule_sql};
+use super::{Action, Each, Rule, Step, Until};
 use crate::statement::{Facts, Kind, kind, kind_by_verb, parse_on_storage};
 
 #[derive(Default)]
@@ -119,9 +120,7 @@ impl<'a> Script<'a> {
             }
         }
         for (at, rule) in rules.iter().enumerate() {
-            if let Fault::Sql(sql) = &rule.fault {
-                rule_sql::statements(sql).iter().for_each(|sql| script.note_start(sql, Origin::Rule(at)));
-            }
+            rule.statements().iter().for_each(|sql| script.note_start(sql, Origin::Rule(at)));
         }
 
         for (index, rule) in rules.iter().copied().enumerate() {

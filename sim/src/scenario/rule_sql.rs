@@ -3,9 +3,6 @@
 use datafusion::sql::sqlparser::dialect::GenericDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, Tokenizer};
 
-use super::Rule;
-use super::fault::Fault;
-
 /// The statements of `sql`, in order. A single or a malformed one is returned as it is.
 pub(crate) fn statements(sql: &str) -> Vec<String> {
     let tokens = Tokenizer::new(&GenericDialect {}, sql).tokenize_with_location().unwrap_or_default();
@@ -31,13 +28,6 @@ pub(crate) fn started_workload(sql: &str) -> Option<&str> {
     let (noun, name) = rest.trim_start().split_once(char::is_whitespace)?;
     let is_start = verb.eq_ignore_ascii_case("start") && noun.eq_ignore_ascii_case("workload");
     is_start.then(|| name.trim().trim_matches(['"', '\'']))
-}
-
-impl Rule {
-    /// Whether it starts the workload of this name.
-    pub(crate) fn starts(&self, workload: &str) -> bool {
-        matches!(&self.fault, Fault::Sql(sql) if started_workload(sql) == Some(workload))
-    }
 }
 
 #[cfg(test)]

@@ -45,10 +45,11 @@ pub(super) fn pick(scenario: &mut Scenario, set: &[&str]) -> Option<Picked> {
 fn only_interrupts_fills(scenario: &Scenario) -> bool {
     let Scenario { rules, steps, expect, .. } = scenario;
     let has_plain_rules = rules.iter().map(|drawn| &drawn.rule).all(|rule| {
-        let properties = rule.fault.properties();
+        let Some(fault) = rule.lone_fault() else { return false };
+        let properties = fault.properties();
         let hits_a_node = matches!(properties.meets, Meets::Leader | Meets::Task | Meets::Traffic);
         matches!(rule.on, Trigger::Fill(_))
-            && (rule.fault.is_a_death() || hits_a_node || matches!(properties.role, Role::Ends(_)))
+            && (fault.is_a_death() || hits_a_node || matches!(properties.role, Role::Ends(_)))
     });
     let statements = all_steps(steps).into_iter().filter_map(|step| match &step.action {
         Action::Sql(statement) => Some(statement.sql.as_str()),

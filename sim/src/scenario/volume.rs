@@ -10,7 +10,6 @@ use datafusion::sql::sqlparser::ast::{
 };
 use engine::sql::{Source, Statement};
 
-use super::steps::all_steps;
 use super::{Action, Scenario, data};
 use crate::statement::parse_on_storage;
 
@@ -18,7 +17,7 @@ use crate::statement::parse_on_storage;
 pub(crate) fn table_rows(scenario: &Scenario) -> u64 {
     // By name, in lower case. A view is taken to be as large as its largest feeder.
     let (mut tables, mut views) = (BTreeMap::<String, u64>::new(), BTreeMap::<String, u64>::new());
-    for step in all_steps(&scenario.steps) {
+    for step in scenario.listed_steps() {
         let (table, rows) = match &step.action {
             Action::Load(load) => (load.table.clone(), data::rows(&scenario.directory, load).unwrap_or(0)),
             Action::Sql(step) => {

@@ -1,14 +1,17 @@
 //! What `sim check` says about a well-formed scenario whose runs will probably not pass.
 //!
-//! It warns of a missing wait, and of a load that would exceed `--wall` at 0.1 ms a row.
+//! It warns of a missing wait, of a script that can hold nothing, and of a load that would exceed `--wall` at 0.1 ms a row.
 
 use std::collections::BTreeSet;
 
+use super::batch_size::Source;
 use super::ending::{self, Ending};
 use super::order::{Conflict, Order};
 use super::period::Period;
+use super::progress::Progress;
 use super::steps::all_steps;
-use super::{Action, Scenario, Step, batch_size, implied, volume};
+use super::trigger::Trigger;
+use super::{Action, DrawnRule, Scenario, Step, batch_size, implied, volume};
 use crate::oracle::LIVENESS;
 use crate::outcome::Outcome;
 use crate::statement::{Kind, kind};
@@ -25,8 +28,8 @@ pub(crate) fn of(scenario: &Scenario, shown: &str, wall: Period) -> BTreeSet<Str
 
     let of_batches = cells.iter().filter(|cell| cell.cells.is_empty()).flat_map(|cell| batch_size::warnings(cell));
     warnings.extend(of_batches.map(|text| format!("warning: {shown}: {text}")));
-    let of_order = cells.iter().flat_map(|cell| of_order(cell));
-    warnings.extend(of_order.map(|(line, text)| format!("warning: {shown}:{line}: {text}")));
+    let of_rules = cells.iter().flat_map(|cell| of_order(cell).into_iter().chain(of_scripts(cell)));
+    warnings.extend(of_rules.map(|(line, text)| format!("warning: {shown}:{line}: {text}")));
 
     cells.dedup_by(|one, other| one.steps == other.steps && one.workloads == other.workloads);
     for cell in cells {
@@ -68,6 +71,29 @@ fn of_order(scenario: &Scenario) -> Vec<(u32, String)> {
         )
     };
     Order::of(&scenario.steps, &rules).conflicts.into_iter().map(warning).collect()
+}
+
+/// The line of each script whose place is after the last batch, and what follows from that.
+fn of_scripts(scenario: &Scenario) -> Vec<(u32, String)> {
+    let mut warnings = Vec::new();
+    for (index, DrawnRule { rule, .. }) in scenario.rules.iter().enumerate() {
+        let Trigger::Fill(place) = &rule.on else { continue };
+        let is_watched = |source: &&Source| source.watches.iter().any(|watch| watch.rule == index);
+        let is_at_the_end = match place.progress {
+            Progress::Percent { percent: 100, .. } | Progress::EndOfRound(_) | Progress::GoingLive => true,
+            Progress::Rows { rows, round: 1 } => scenario.sources.iter().filter(is_watched).any(|one| one.rows == rows),
+            _ => false,
+        };
+        if rule.is_script() && is_at_the_end {
+            let text = format!(
+                "no batch follows {} in its round, so {} may become ready while this script runs. Choose an earlier \
+                 `progress` to hold the fill",
+                place.progress, place.fill
+            );
+            warnings.push((rule.line, text));
+        }
+    }
+    warnings
 }
 
 fn of_sleeps(scenario: &Scenario) -> Option<String> {

@@ -17,7 +17,7 @@ use super::raw::Key;
 use super::steps::created;
 use super::target::{Region, Regions};
 use super::trigger::Trigger;
-use super::{Action, DrawnRule, Expect, Scenario, Statement, Storm, Workload, default_options};
+use super::{Action, DrawnRule, Expect, Scenario, Statement, Step, Storm, Workload, default_options};
 
 /// A list that is longer than this has one item a line, unless its items are single words.
 const LIST_WIDTH: usize = 100;
@@ -84,7 +84,8 @@ pub(crate) fn long_form(scenario: &Scenario, folder: &Path) -> Result<Scenario, 
 
 fn cluster(scenario: &Scenario) -> Result<Entries, String> {
     // A shrunk scenario may have lost all statements of a client.
-    let (mut cluster, names) = (scenario.cluster.clone(), super::clients::names(&scenario.steps, &scenario.workloads));
+    let names = super::clients::names(&scenario.listed_steps(), &scenario.workloads);
+    let mut cluster = scenario.cluster.clone();
     cluster.clients.retain(|name, _| names.contains(&name.as_str()));
     // It may also have lost a table.
     cluster.first_leaders.retain(|regions, _| match regions {
@@ -104,13 +105,26 @@ fn action(action: &Action) -> Result<Entries, String> {
     match action {
         Action::Fault(one) => fault(one),
         Action::Sql(one) => statement(one),
-        Action::Repeat { times, steps } => {
-            let steps = steps.iter().map(|step| Ok(format!("    {},\n", inline(&self::action(&step.action)?))));
-            let steps = steps.collect::<Result<String, String>>()?;
-            Ok(vec![entry("repeat", times)?, ("steps".to_string(), format!("[\n{steps}]"))])
-        }
+        Action::Repeat { times, steps } => Ok(vec![entry("repeat", times)?, ("steps".to_string(), list(steps)?)]),
         _ => variant(action).map(|(verb, body)| step(&verb, body)),
     }
+}
+
+/// One step on each line.
+fn list(steps: &[Step]) -> Result<String, String> {
+    let lines = steps.iter().map(|step| Ok(format!("    {},\n", inline(&action(&step.action)?))));
+    Ok(format!("[\n{}]", lines.collect::<Result<String, String>>()?))
+}
+
+/// The value of a rule's `do`.
+fn rule_steps(steps: &[Step]) -> Result<String, String> {
+    let [only] = steps else { return list(steps) };
+    let mut keys = action(&only.action)?;
+    // Without a second key, the statement would be read as a lone one.
+    if let (Action::Sql(statement), 1) = (&only.action, keys.len()) {
+        keys.push(entry("unknown", &statement.unknown)?);
+    }
+    Ok(inline(&keys))
 }
 
 /// Adjacent error codes of `one_of` are written as one list, and a single answer without `one_of`.
@@ -171,7 +185,7 @@ fn rule(DrawnRule { rule, nth_most }: &DrawnRule) -> Result<Entries, String> {
     if *nth_most > rule.nth {
         keys.insert("nth".to_string(), value(&[rule.nth, *nth_most])?);
     }
-    let done = vec![("do".to_string(), inline(&fault(&rule.fault)?))];
+    let done = vec![("do".to_string(), rule_steps(&rule.steps)?)];
     Ok([vec![entry("name", &rule.name)?], trigger(&rule.on)?, entries(SCENARIO.key("on").keys(), keys), done].concat())
 }
 
@@ -315,12 +329,11 @@ fn variant(of: &impl Serialize) -> Result<(String, Value), String> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::scenario::steps;
 
     /// The scenario without what depends on the layout of its file.
     fn without_lines(scenario: &Scenario) -> Scenario {
         let mut scenario = Scenario { cells: Vec::new(), ..scenario.clone() };
-        steps::each_step(&mut scenario.steps, &mut |step| step.line = crate::outcome::line::Line::Own(0));
+        scenario.each_listed_step(&mut |step| step.line = crate::outcome::line::Line::Own(0));
         scenario.picked.clear();
         scenario.sources.clear();
         scenario.counted_lines.clear();

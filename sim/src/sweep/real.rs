@@ -22,7 +22,7 @@ use crate::scenario::fault::properties::Part;
 use crate::scenario::happened::Claim;
 use crate::scenario::steps::retain_steps;
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Action, Disks};
+use crate::scenario::{Action, Disks, Rule};
 
 /// The folder of a run directory with the servers' files.
 pub(crate) const NODES: &str = "nodes";
@@ -35,6 +35,7 @@ pub(super) const CAVEAT: &str = "on real processes, `power_loss` is SIGKILL and 
 /// The parts of a plan that need a simulated disk, broker or node.
 pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     let faults = plan.all_faults().filter(|fault| fault.properties().meets.part() != Part::Node);
+    let holds_its_fill = |rule: &Rule| rule.is_script() && matches!(rule.on, Trigger::Fill(_));
     let parts = [
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.disks != Disks::default(), "settings for disks"),
@@ -43,6 +44,7 @@ pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
         (plan.cluster.environment.cpu_per_row.is_some(), "slow CPUs"),
         (plan.cluster.clients.values().any(|client| client.protocol.is_some()), "a PostgreSQL client"),
         (plan.rules.iter().any(|rule| matches!(rule.on, Trigger::Durable(_))), "a rule on a durable step"),
+        (plan.rules.iter().any(holds_its_fill), "a script that holds its fill"),
     ];
     faults.map(Fault::verb).chain(parts.into_iter().filter_map(|(has, name)| has.then_some(name))).collect()
 }
@@ -62,7 +64,7 @@ impl Sweep<'_> {
     /// A run cannot be repeated, so each one is recorded. Only a failure keeps its files.
     pub(super) fn run_real(&self, mut case: Case<'_>, program: &Path, stop: &AtomicBool) -> Result<Done, String> {
         // A real process cannot be held, so it resumes at no exact row.
-        let is_exact = case.plan.rules.iter().any(crate::scenario::Rule::is_exact);
+        let is_exact = case.plan.rules.iter().any(Rule::is_exact);
         adapt(&mut case.plan);
         case.variant = Some("real".to_string());
         let Case { scenario, plan, variant, .. } = &case;

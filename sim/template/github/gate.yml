@@ -1,5 +1,5 @@
 # The gate has fixed seeds, so it fails only if a commit has changed something. It compares each scenario with its reviewed
-# snapshots, and runs it under each extreme of the options that its file leaves open. A varied run that is only slow passes.
+# snapshots, and runs only what the scenario's author wrote.
 # `sim help ci` says what to do when it is red.
 name: __NAME__
 
@@ -19,6 +19,8 @@ defaults:
 
 jobs:
   scenarios:
+    # The name of the check. It differs for each project of a repository.
+    name: __GATE_JOB__
     runs-on: ubuntu-24.04
     # Most of this is for a build, if no release fits.
     timeout-minutes: 240
@@ -33,8 +35,6 @@ jobs:
           variables: ${{ toJSON(vars) }}
       - name: Run the scenarios
         run: sim run --seeds 1..20 --pinned --cells --allow vacuous --format github --junit target/report.xml
-      - name: Run them with other options and leaders
-        run: sim run --vary --seeds 1..17 --allow vacuous --allow slow --format github
       - uses: actions/upload-artifact@v7
         if: failure()
         with:

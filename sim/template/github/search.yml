@@ -18,6 +18,7 @@ defaults:
 
 jobs:
   search:
+    name: __SEARCH_JOB__
     runs-on: ubuntu-24.04
     # Most of this is for a build, if no release fits.
     timeout-minutes: 240
@@ -39,6 +40,9 @@ jobs:
         id: fresh
         if: github.event_name != 'pull_request'
         run: sim run --seeds 20 --allow unchecked --allow vacuous --format github
+      - name: Run them with other options and leaders
+        if: ${{ !cancelled() && steps.fresh.outcome != 'skipped' }}
+        run: sim run --vary --seeds 17 --allow unchecked --allow vacuous --allow slow --format github
       - name: Hunt
         if: ${{ !cancelled() && steps.fresh.outcome != 'skipped' }}
         run: sim hunt --for 20m --no-generated --allow slow --format github

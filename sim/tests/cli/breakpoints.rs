@@ -4,10 +4,10 @@ use std::fs::read_to_string;
 
 use crate::command::Project;
 
-const VIEW: &str = "CREATE MATERIALIZED VIEW v AS SELECT g, sum(k) AS total FROM t GROUP BY g";
+pub(crate) const VIEW: &str = "CREATE MATERIALIZED VIEW v AS SELECT g, sum(k) AS total FROM t GROUP BY g";
 
 /// A table of 80 rows, the statement `fill`, and the other `keys` of the scenario `x`.
-fn project(fill: &str, keys: &str) -> Project {
+pub(crate) fn project(fill: &str, keys: &str) -> Project {
     let project = Project::new();
     let table =
         "CREATE TABLE t (k INT PRIMARY KEY, g INT); INSERT INTO t SELECT value, value % 5 FROM generate_series(1, 80)";
@@ -21,7 +21,7 @@ fn rules(rules: &[(u32, &str)]) -> String {
     format!("on = [{}]", Vec::from_iter(rules.iter().map(rule)).join(", "))
 }
 
-fn unwrapped(text: &str) -> String {
+pub(crate) fn unwrapped(text: &str) -> String {
     Vec::from_iter(text.split_whitespace()).join(" ")
 }
 
@@ -92,7 +92,7 @@ fn a_fill_ends_beside_a_stopped_node_and_waits_for_a_hand_back() {
 fn a_stall_names_the_hold_and_not_a_clean_stop() {
     let on = "on = [{ fill = 'v', progress = '20%', do.stop = 'leader of it' },
         { fill = 'v', progress = '60%', after = '30s', do.transfer_leader = 'it' }]";
-    let steps = "step = [{ wait = { fired = 'rule 2' } }, { sleep = '1s' }, { stop = 'every node' }]";
+    let steps = "step = [{ wait.fired = 'rule 1' }, { sleep = '5s' }, { stop = 'every node' }]";
     let told = unwrapped(&project(VIEW, &format!("{on}\n{steps}\nbudget = '20s'")).sim("run x --seeds 1..1", 11));
     assert!(told.contains("breakpoint from") && told.contains("stored its last batch"), "{told}");
 }

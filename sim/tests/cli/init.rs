@@ -39,6 +39,8 @@ fn the_gate_and_the_search_are_two_workflows_with_one_installation() {
     assert!(gate.contains("sim run --seeds 1..20") && !gate.contains("sim hunt") && !gate.contains("  schedule:"));
     assert!(search.contains("  schedule:") && !search.contains("--seeds 1..") && !search.contains("  push:"));
     assert_eq!(search.matches("--no-generated --allow slow").count(), 2);
+    assert!(search.contains("sim run --vary") && !gate.contains("--vary"));
+    assert!(gate.contains("    name: \"scenarios\"\n") && search.contains("    name: \"search\"\n"));
     for workflow in [&gate, &search] {
         assert!(workflow.contains("uses: ./.github/actions/sim\n") && !workflow.contains("SEEDBED_REF"), "{workflow}");
     }
@@ -101,6 +103,9 @@ fn the_workflows_pin_the_program_and_work_in_a_subfolder() {
     let files = ["workflows/sim-db-tests.yml", "workflows/sim-db-tests.search.yml", "actions/sim-db-tests/action.yml"];
     let workflow = files.map(|name| fs::read_to_string(top.join(".github").join(name)).unwrap()).concat();
     assert_eq!(workflow.matches("uses: ./.github/actions/sim-db-tests\n").count(), 2);
+    assert!(
+        workflow.contains("name: \"scenarios in db/tests\"\n") && workflow.contains("name: \"search in db/tests\"\n")
+    );
     for part in [
         "SEEDBED_GIT: \"https://example.org/a/b\"",
         "working-directory: \"./db/tests\"",

@@ -67,3 +67,21 @@ fn the_whole_language_is_taken_and_survives_the_plan() {
     let again = Plan::read(&printed, "plan.toml").unwrap_or_else(|err| panic!("{err}\n{printed}"));
     assert_eq!(again, plan);
 }
+
+#[test]
+fn a_lone_fault_and_a_script_survive_the_plan() {
+    for action in [
+        "{ heal = true }",
+        "{ sql = 'SELECT 1', unknown = 'fail' }",
+        "[{ crash = 'it' }, { repeat = 2, steps = [{ check = 'SELECT k FROM t' }] }, { wait.up = 'it' }]",
+    ] {
+        let text = format!(
+            "# Goal.\nsql = 'CREATE TABLE t (k INT PRIMARY KEY); CREATE INDEX i ON t (k)'\n\
+             on = [{{ fill = 'i', progress = '50%', do = {action} }}]"
+        );
+        let scenario = Scenario::parse(&text, "x.toml", "x", ".".as_ref()).unwrap_or_else(|err| panic!("{err}"));
+        let plan = Plan::resolve(&scenario, 1);
+        assert_eq!(Plan::read(&plan.to_toml().unwrap(), "plan.toml").ok().as_ref(), Some(&plan), "{action}");
+        assert_eq!(serde_json::from_str::<Plan>(&serde_json::to_string(&plan).unwrap()).unwrap(), plan);
+    }
+}

@@ -61,8 +61,12 @@ impl GithubFile {
         // JSON strings are valid YAML. A line has one marker, so the user's text is never searched for another.
         let string = |text: &str| serde_json::Value::from(text).to_string();
         let pinned = |value: &str, otherwise: &str| string(if value.is_empty() { otherwise } else { value });
+        // GitHub knows a required check only by the name of its job.
+        let job = |name: &str| string(&if below.is_empty() { name.to_string() } else { format!("{name} in {below}") });
         let values = [
             ("__NAME__", name),
+            ("__GATE_JOB__", job("scenarios")),
+            ("__SEARCH_JOB__", job("search")),
             ("__URL__", pinned(url, "${{ fromJSON(inputs.variables).SEEDBED_GIT }}")),
             ("__COMMIT__", pinned(&this.commit, "${{ fromJSON(inputs.variables).SEEDBED_REF || 'HEAD' }}")),
             ("__TOOLCHAIN__", string(toolchain(COMPILER))),

@@ -268,10 +268,13 @@ impl Fills {
         fills.next_back().map(|(id, _)| *id)
     }
 
-    /// The rule's fault is injected.
+    /// A fault of the rule is injected.
     pub(crate) fn hit(&mut self, id: FillId, rule: &str, hit: Hit) {
         if let Some(interruption) = self.get_mut(id).interruptions.iter_mut().find(|one| one.cause.rule == rule) {
-            interruption.hit = hit;
+            let all = &mut interruption.hit;
+            all.is_handover = hit.is_handover && all.nodes.is_empty();
+            all.nodes.extend(hit.nodes);
+            all.regions.extend(hit.regions);
         }
     }
 

@@ -8,9 +8,10 @@
 //!
 //! Two faults share a resume if no row is stored between them, unless each removes a different leader of the feeder.
 //!
-//! If the leader may survive a rule's fault, the figures describe the longest pause between two batches after that
-//! fault. Claims bound that pause too, but it does not satisfy `a fill was resumed`. For a fault that no `progress`
-//! rule injected, the time counts from the leader's death, or else from the last batch before the next election.
+//! A fill that needed none of these *went on*. Its row is the first one stored after the fault, and its time is the
+//! longest pause between two batches. Claims bound these too, but they do not satisfy `a fill was resumed`. For a fault
+//! that no `progress` rule injected, the time counts from the leader's death, or else from the last batch before the next
+//! election.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
@@ -198,8 +199,8 @@ impl Fills {
     ) -> Option<Resume> {
         let fill = self.get(id);
         let course = &fill.course;
-        let sequel = course.sequel(fault.map_or(0, |fault| fault.position), next)?;
-        let (round, row, _) = course.row_after(sequel.at)?;
+        let position = fault.map_or(0, |fault| fault.position);
+        let sequel = course.sequel(position, next)?;
 
         // Count the resends until one full window of batches after `next` is stored. Resends after the next fault
         // belong to that fault.
@@ -212,15 +213,23 @@ impl Fills {
 
         let is_of_same_attempt = first.attempt.epoch <= epoch;
         let has_new_leader = fault.and_then(|fault| fill.failover_after(fault)).is_some();
+        let was_undisturbed = is_of_same_attempt && rows_resent == 0 && !has_new_leader;
+
+        // A fill that went on may have stored rows between the fault and its longest pause.
+        let earlier = fault
+            .filter(|_| was_undisturbed)
+            .and_then(|fault| (fault.batches..next).find(|batch| course.batches[*batch].time >= fault.injected()));
+        let shown = earlier.unwrap_or(next);
+        let (round, row, _) = course.row_after(course.sequel(position, shown)?.at)?;
         Some(Resume {
             rule: fault.map(|fault| fault.cause.rule.clone()),
-            at: first.time,
+            at: course.batches[shown].time,
             node: first.attempt.node.unwrap_or_default(),
             round: round as u64,
             row,
             rows_resent,
             took: fill.unheld(since, first.time),
-            was_undisturbed: is_of_same_attempt && rows_resent == 0 && !has_new_leader,
+            was_undisturbed,
             shared: Vec::new(),
         })
     }

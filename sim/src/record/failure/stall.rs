@@ -134,9 +134,14 @@ impl Explainer<'_> {
         }
 
         let lately = self.logbook.entries().iter().rev().take_while(|entry| entry.last + LATELY >= end);
-        let lately: Vec<&Event> =
-            lately.filter_map(|entry| entry.what.event()).filter(|event| event.region() == Some(region)).collect();
-        let elections = lately.iter().filter(|event| matches!(event, Event::BecameLeader { .. })).count();
+        let lately = lately.filter_map(|entry| Some((entry.what.event()?, entry)));
+        let lately = Vec::from_iter(lately.filter(|(event, _)| event.region() == Some(region)));
+        let elections = lately.iter().filter(|(event, _)| matches!(event, Event::BecameLeader { .. })).count();
+        // A client finds a healthy leader before it has tried each replica. A search before the open statements has ended.
+        let since = self.logbook.open_statements(end).next().map_or(Duration::ZERO, |statement| statement.sent);
+        let redirects =
+            lately.iter().filter(|(event, entry)| matches!(event, Event::RouteRefreshed { .. }) && entry.last >= since);
+        let is_sought = redirects.map(|(_, entry)| entry.count).sum::<u64>() > hosts.len() as u64;
         match self.model.leader(region) {
             None => Some("no leader was ever elected".to_string()),
             Some(leader) if is_down(&leader) => Some(format!("no leader was elected since {leader} went down")),
@@ -150,9 +155,7 @@ impl Explainer<'_> {
                 "{leader} has proposed {} and not answered",
                 counted(self.model.unanswered(region), "row")
             )),
-            Some(leader) if lately.iter().any(|event| matches!(event, Event::RouteRefreshed { .. })) => {
-                Some(format!("clients find no leader; {leader} won the last election"))
-            }
+            Some(leader) if is_sought => Some(format!("clients find no leader; {leader} won the last election")),
             Some(_) => None,
         }
     }

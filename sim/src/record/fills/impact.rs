@@ -6,7 +6,6 @@ use crate::facts::fills::resumes::Impact;
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{Outage, Properties, Role};
 use crate::scenario::period::Period;
-use crate::scenario::rule_sql::statements;
 use crate::scenario::target::{Region, Regions, Target};
 use crate::statement::{Kind, kind};
 
@@ -61,7 +60,7 @@ pub(super) fn stalls_source(fault: &Fault, source: &Region, options: &Options) -
 }
 
 /// Every follower has timed out by then.
-fn outlasts_an_election(time: Option<Period>, options: &Options) -> bool {
+pub(super) fn outlasts_an_election(time: Option<Period>, options: &Options) -> bool {
     time.is_none_or(|time| time.ms > options.election_max_ms)
 }
 
@@ -81,9 +80,8 @@ pub(super) fn disrupts(fault: &Fault) -> bool {
     properties.role == Role::Disruption || properties.kills.is_some() || matches!(fault, Fault::RemoveNode(_))
 }
 
-/// Whether it has a statement that can take a region from its leader.
-pub(super) fn may_move_a_leader(fault: &Fault) -> bool {
+/// Whether the statement can take a region from its leader.
+pub(super) fn may_move_a_leader(sql: &str) -> bool {
     use Kind::*;
-    let moves = |sql: &String| matches!(kind(sql), Some(AdminTransfer | AdminMove | AdminClose | AdminReshape));
-    matches!(fault, Fault::Sql(sql) if statements(sql).iter().any(moves))
+    matches!(kind(sql), Some(AdminTransfer | AdminMove | AdminClose | AdminReshape))
 }

@@ -7,17 +7,18 @@
 //! |---|---|
 //! | `resumed` | A death or a transfer of the feeder's or the view's leader, or its pause or isolation for longer than `election_max_ms` |
 //! | `resumed by another node` | The only fault, if it must move the leader: a transfer, or an outage of at least three times `election_max_ms` |
-//! | `went on or resumed` | Any other fault, or a statement that may move a leader |
+//! | `went on or resumed` | Any other fault, or a statement that may move a leader, unless the plan [decides](super::decided) it |
 //! | `went on` | Another statement, a setting, or any rule at the end of a round |
 
 use std::collections::BTreeSet;
 
+use super::decided::{has_known_victim, only_revives_a_node};
 use super::impact::disrupts;
-use super::outline::{Fixed, Outline, Rounds};
+use super::outline::{Fixed, Name, Outline, Rounds};
 use super::record::{Fired, Record};
 use super::script::Script;
-use super::snapshot::{Ending, region, rounds};
-use super::{place_in, reads_stage, touch};
+use super::snapshot::{Ending, indexed_table, region, rounds};
+use super::{place_in, reads_stage, touch, words};
 use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
@@ -46,11 +47,13 @@ impl<'a> Writer<'a> {
         let has_drawn_keys = tables.iter().any(|table| table.schema.row_id().is_some() && table.regions.len() > 1);
 
         let has_begun = |rule: &str| record.is_only_place_of(rule) || record.follows_all_starts(rule);
-        let mut fixed = outline.fixed(&record.fill.name, &feeders, &has_begun);
+        let table = indexed_table(record.model, record.id).map(str::to_string);
+        let mut fixed = outline.fixed(Name { name: record.fill.name.clone(), table }, &feeders, &has_begun);
         let (rounds, why_rows_vary) = match record.plan.expect.fills {
             Some(FillDetail::Exact) => (Rounds::All, ""),
             Some(FillDetail::Bounds) => (Rounds::None, "the scenario asks for bounds"),
             None if has_drawn_keys => (Rounds::None, "the seed decides the regions of rows without a key"),
+            None if fixed.reads_a_filling_view => (Rounds::None, "its view still fills"),
             // A stage is read only after its own fill, and writes race with that.
             None if fixed.rounds < Rounds::All && reads_stage(record.model, record.id) => (Rounds::None, WRITES_RACE),
             None => (fixed.rounds, WRITES_RACE),
@@ -82,7 +85,8 @@ impl<'a> Writer<'a> {
         let number = |fired: &Fired<'_>| script.number(fired.rule, record.id);
         all.sort_by_key(number);
         for fired in &all {
-            lines.push(format!("  {}. {}{}", number(fired), self.place(fired), record.cause(fired.rule)));
+            let head = format!("  {}. {}", number(fired), self.place(fired));
+            lines.extend(words::of_rule(&head, fired.rule, Some(&region(record.model, record.id.source)), 7));
             let sequel = self.sequel(fired).unwrap_or_else(|why| {
                 too_late.push((fired.rule.name.clone(), why));
                 Some("not resumed".to_string())
@@ -105,9 +109,8 @@ impl<'a> Writer<'a> {
 
     /// The rules after which the lines say that the fill resumed.
     pub(crate) fn claimed_resumes(&self) -> Vec<Fired<'a>> {
-        let is_omitted = |fired: &Fired<'_>| fired.impact == Impact::Uncertain && self.may_be_cut_short();
         let mut fired = self.record.fired();
-        fired.retain(|fired| !is_omitted(fired) && self.without_rows(fired).is_none());
+        fired.retain(|fired| !self.may_not_go_on(fired) && self.without_rows(fired).is_none());
         fired.retain(|fired| match fired.impact {
             Impact::Uncertain => self.record.fails_over(fired),
             Impact::Ends | Impact::Moves => self.record.fill.sequel(fired.at).is_some(),
@@ -132,9 +135,15 @@ impl<'a> Writer<'a> {
         })
     }
 
+    /// Whether the fill may have ended before it stored a row after this rule.
+    fn may_not_go_on(&self, fired: &Fired<'_>) -> bool {
+        let may_remove_it = fired.rule.is_script() && fired.rule.is_a_client();
+        (fired.impact == Impact::Uncertain || may_remove_it) && self.may_be_cut_short()
+    }
+
     /// Whether the fill may have ended before its last row.
     fn may_be_cut_short(&self) -> bool {
-        let has_statement = self.record.plan.rules.iter().any(|rule| matches!(rule.fault, Fault::Sql(_)));
+        let has_statement = self.record.plan.rules.iter().any(Rule::is_a_client);
         let is_gone = matches!(self.ending, Ending::Dropped | Ending::Failed | Ending::Unfinished);
         is_gone && (has_statement || !self.fixed.is_awaited)
     }
@@ -144,6 +153,9 @@ impl<'a> Writer<'a> {
         match self.fixed.rounds {
             Rounds::All => Some(rounds(course)),
             Rounds::First => Some(format!("{} at the start", counted(course.start_of(1), "row"))),
+            Rounds::None if self.fixed.reads_a_filling_view => {
+                Some("any rows, because its view still fills".to_string())
+            }
             Rounds::None => None,
         }
     }
@@ -192,10 +204,23 @@ impl<'a> Writer<'a> {
             () if self.record.fill.is_combined && !is_undisturbed() => {
                 Some("faults change how many pages a batch combines")
             }
+            () if self.stops_before_any_write(fired) => None,
             () if !self.has_full_pages() && self.fixed.rounds < Rounds::All => Some(self.why_rows_vary),
             () if !self.has_full_pages() => Some("the files of the feeder end some batches early"),
             () => None,
         }
+    }
+
+    /// Whether a script holds an index's fill after full batches, and no rule can have written before that.
+    fn stops_before_any_write(&self, fired: &Fired<'_>) -> bool {
+        let Record { model, id, fill, .. } = *self.record;
+        let mut all = model.fills.iter().flat_map(|(_, fill)| &fill.interruptions);
+        let mut earlier = fill.course.batches.iter().filter(|batch| batch.to <= fired.at.position);
+        matches!(id.subject, Subject::Index(_))
+            && fired.rule.is_script()
+            && fired.rule.is_exact()
+            && all.all(|other| other.time >= fired.at.time)
+            && earlier.all(|batch| batch.to.is_multiple_of(fill.batch_rows))
     }
 
     /// Why batches beyond the rule's place may be stored before its fault.
@@ -210,9 +235,13 @@ impl<'a> Writer<'a> {
 
     fn is_only_fault(&self, rule: &Rule) -> bool {
         let plan = self.record.plan;
-        let others = plan.rules.iter().filter(|other| other.name != rule.name).map(|other| &other.fault);
+        let others = plan.rules.iter().filter(|other| other.name != rule.name).flat_map(Rule::faults);
+        let has_one = rule.timed_faults().iter().filter(|fault| disrupts(fault)).count() <= 1;
         let fires_once = self.record.is_only_place_of(&rule.name);
-        fires_once && plan.faults.is_empty() && !others.chain(self.fixed.faults.iter().copied()).any(disrupts)
+        has_one
+            && fires_once
+            && plan.faults.is_empty()
+            && !others.chain(self.fixed.faults.iter().copied()).any(disrupts)
     }
 
     /// The position that is stored in every run when the rule fires.
@@ -258,7 +287,7 @@ impl<'a> Writer<'a> {
             return Ok(Some(format!("{who} at {}, NOT at the stored position", record.row(resume.at))));
         }
 
-        if fired.impact == Impact::Uncertain && self.may_be_cut_short() {
+        if self.may_not_go_on(fired) {
             return Ok(None);
         }
         if let Some(sequel) = self.without_rows(fired) {
@@ -299,12 +328,15 @@ impl<'a> Writer<'a> {
 
     /// What the fill does after a fault that the source's leader may survive.
     fn verb_if_uncertain(&self, fired: &Fired<'_>) -> &'static str {
-        if self.record.fails_over(fired) {
-            "resumed"
-        } else if fired.at.cause.disrupts || fired.at.cause.may_move_a_leader {
-            "went on or resumed"
-        } else {
-            "went on"
+        let (record, cause) = (self.record, &fired.at.cause);
+        let has_resumed = || record.model.fills.resumes(record.id).iter().any(|resume| resume.follows(&cause.rule));
+        match () {
+            () if record.fails_over(fired) => "resumed",
+            () if cause.may_move_a_leader => "went on or resumed",
+            () if !cause.disrupts || only_revives_a_node(record, fired) => "went on",
+            () if !self.is_only_fault(fired.rule) || !has_known_victim(record, fired) => "went on or resumed",
+            () if has_resumed() => "resumed",
+            () => "went on",
         }
     }
 
@@ -341,7 +373,7 @@ impl<'a> Writer<'a> {
     /// The bound in batches, under the largest window that the plan sets.
     fn batches_sent_again(&self) -> String {
         let record = self.record;
-        let faults = record.plan.rules.iter().map(|rule| &rule.fault).chain(self.fixed.faults.iter().copied());
+        let faults = record.plan.rules.iter().flat_map(Rule::faults).chain(self.fixed.faults.iter().copied());
         let windows = faults.filter_map(|fault| match fault {
             Fault::Option(options) => u64::try_from(options.get("fill_window")?.as_integer()?).ok(),
             _ => None,

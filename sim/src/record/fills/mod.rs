@@ -1,12 +1,13 @@
 //! The fill snapshot, and the rules that missed their fill. It checks nothing: a wrong fill shows as a wrong snapshot.
 //!
-//! * `outline`, `impact`: what the scenario fixes, and what the schedule decides.
+//! * `outline`, `impact`, `decided`: what the scenario fixes, and what the schedule decides.
 //! * `misses`: whether any fault has met an unfinished fill.
 //! * `touch`: whether a rule has touched its fill.
 //! * `record`: the [facts](crate::facts::fills) of one fill, as phrases.
-//! * `snapshot`, `script`, `lines`: the text.
+//! * `snapshot`, `script`, `lines`, `unplaced`, `words`: the text.
 //! * `receipt`: what one seed did.
 
+mod decided;
 mod impact;
 mod lines;
 mod misses;
@@ -16,6 +17,8 @@ mod record;
 mod script;
 mod snapshot;
 mod touch;
+mod unplaced;
+mod words;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -77,17 +80,18 @@ impl Journal {
     /// What the rule does if it fires in this fill. It is number `order` of its scenario.
     pub(crate) fn cause(&self, model: &Model, id: FillId, order: usize, rule: &Rule) -> Cause {
         let impact = impact(model, id, rule);
+        let kills_first = rule.first_fault().is_some_and(Fault::is_a_death) && rule.after.is_none();
         Cause {
             rule: rule.name.clone(),
             order,
             impact,
             hits_view: hits_view(model, id, rule),
             delay: rule.after.map_or(Duration::ZERO, |after| after.duration()),
-            disrupts: impact::disrupts(&rule.fault),
-            kills_at_once: impact != Impact::Uncertain && rule.fault.is_a_death() && rule.after.is_none(),
-            kills: matches!(rule.fault.properties().outage, Outage::Down(_)),
-            removes_a_node: matches!(rule.fault, Fault::RemoveNode(_)),
-            may_move_a_leader: impact::may_move_a_leader(&rule.fault),
+            disrupts: rule.faults().any(impact::disrupts),
+            kills_at_once: kills_first && first_impact(model, id, rule) != Impact::Uncertain,
+            kills: rule.faults().any(|fault| matches!(fault.properties().outage, Outage::Down(_))),
+            removes_a_node: rule.faults().any(|fault| matches!(fault, Fault::RemoveNode(_))),
+            may_move_a_leader: rule.statements().iter().any(|sql| impact::may_move_a_leader(sql)),
             writes: self.writers.get(&rule.name).cloned(),
         }
     }
@@ -121,14 +125,30 @@ pub(crate) fn place_in(fill: &Fill, progress: Progress) -> Progress {
     rows.map_or(progress, |rows| progress.within(rows, fill.batch_rows))
 }
 
-/// What the rule's fault does to the leader of the fill's source.
+/// What the rule's faults do to the leader of the fill's source.
 pub(crate) fn impact(model: &Model, id: FillId, rule: &Rule) -> Impact {
-    impact::impact(&rule.fault, &named(model, id.source), &model.fills.options)
+    let (source, faults) = (named(model, id.source), rule.timed_faults());
+    let mut impacts = faults.iter().map(|fault| impact::impact(fault, &source, &model.fills.options));
+    match impacts.find(|impact| *impact != Impact::Uncertain) {
+        None => Impact::Uncertain,
+        // A further fault may bring the first leader back.
+        Some(_) if faults.iter().filter(|fault| impact::disrupts(fault)).count() > 1 => Impact::Ends,
+        Some(impact) => impact,
+    }
 }
 
-/// Whether the rule's fault ends the work of a leader of the view that is filled.
+/// The same for the rule's first step alone.
+pub(crate) fn first_impact(model: &Model, id: FillId, rule: &Rule) -> Impact {
+    let first = rule.first_fault().and_then(|_| rule.timed_faults().into_iter().next());
+    first.map_or(Impact::Uncertain, |fault| impact::impact(&fault, &named(model, id.source), &model.fills.options))
+}
+
+/// Whether a fault of the rule ends the work of a leader of the view that is filled.
 pub(crate) fn hits_view(model: &Model, id: FillId, rule: &Rule) -> bool {
-    let hits = |region: &RegionId| impact::hits_view(&rule.fault, &named(model, *region), &model.fills.options);
+    let faults = rule.timed_faults();
+    let hits = |region: &RegionId| {
+        faults.iter().any(|fault| impact::hits_view(fault, &named(model, *region), &model.fills.options))
+    };
     matches!(id.subject, Subject::View(_)) && model.fills.get(id).course.destinations.iter().any(hits)
 }
 

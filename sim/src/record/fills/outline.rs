@@ -14,7 +14,7 @@ use engine::sql::{Statement, WaitFor};
 
 use crate::plan::Plan;
 use crate::scenario::fault::Fault;
-use crate::scenario::rule_sql::statements;
+use crate::scenario::rule_sql::{started_workload, statements};
 use crate::scenario::target::{Region, Regions};
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Action, Rule, Step, Unknown, Until, WorkloadKind};
@@ -33,10 +33,10 @@ pub(super) type Read = fn(&str, Option<String>, bool) -> Option<Item<'static>>;
 /// The part of a step or a rule that concerns fills.
 pub(super) enum Item<'a> {
     /// Creates or refills a view or an index.
-    Fill(String),
+    Fill(Name),
     /// Waits until it is ready.
     Wait {
-        name: String,
+        name: Name,
         may_fail: bool,
     },
     Write(Write),
@@ -56,6 +56,25 @@ pub(super) enum Item<'a> {
     /// Changes a rate limit, and so the size of batches.
     Throttle,
     Fault(&'a Fault),
+}
+
+/// A view or an index.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Name {
+    pub name: String,
+    /// What an index is on, if that is known.
+    pub table: Option<String>,
+}
+
+impl Name {
+    pub(crate) fn of(name: &str) -> Name {
+        Name { name: name.to_string(), table: None }
+    }
+
+    /// Whether both can mean the same view or index.
+    pub(crate) fn may_be(&self, other: &Name) -> bool {
+        self.name == other.name && self.table.as_ref().zip(other.table.as_ref()).is_none_or(|(a, b)| a == b)
+    }
 }
 
 #[derive(Default)]
@@ -83,6 +102,8 @@ pub(super) struct Fixed<'a> {
     pub rounds: Rounds,
     /// The size of batches or of the window may change.
     pub is_resized: bool,
+    /// It builds an index of a view that may still fill.
+    pub reads_a_filling_view: bool,
     /// A step waits for its end.
     pub is_awaited: bool,
     /// The faults of the steps before that end.
@@ -96,7 +117,7 @@ impl<'a> Outline<'a> {
 
     fn read(plan: &'a Plan, read: Read) -> Outline<'a> {
         let mut steps = Vec::new();
-        follow(&plan.steps, read, &mut steps);
+        follow(plan, &plan.steps, read, &mut steps);
         let free = plan.workloads.iter().filter(|workload| !plan.rules.iter().any(|rule| rule.starts(&workload.name)));
         Outline {
             steps,
@@ -107,15 +128,20 @@ impl<'a> Outline<'a> {
 
     /// Whether a step creates the view or index.
     pub(crate) fn creates(&self, name: &str) -> bool {
-        self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill == name))
+        self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill.name == name))
     }
 
-    /// `feeders` has the source of the fill `name`, and all that feeds that source. `has_begun` tells whether the first
+    /// `feeders` has the source of the fill `own`, and all that feeds that source. `has_begun` tells whether the first
     /// round has certainly begun when a rule fires.
-    pub(crate) fn fixed(&self, name: &str, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
+    pub(crate) fn fixed(&self, own: Name, feeders: &BTreeSet<&str>, has_begun: &dyn Fn(&str) -> bool) -> Fixed<'a> {
+        // The table of an index may have been renamed since.
+        let is_as_created = self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if *fill == own));
+        let own = if is_as_created { own } else { Name::of(&own.name) };
+        let name = own.name.as_str();
         let mut fixed = Fixed {
             rounds: if self.creates(name) { Rounds::All } else { Rounds::None },
             is_resized: self.rules.iter().flat_map(|(_, items)| items).any(Item::resizes),
+            reads_a_filling_view: false,
             is_awaited: false,
             faults: Vec::new(),
         };
@@ -130,12 +156,18 @@ impl<'a> Outline<'a> {
         let mut unaffected = None;
         let mut has_view_as_feeder = false;
         let mut feeder_lags = false;
+        // The views that no step has awaited yet.
+        let mut filling = BTreeSet::new();
 
         for item in &self.steps {
             match item {
-                Item::Fill(fill) if fill == name => {
+                Item::Fill(fill) if fill.may_be(&own) => {
                     let is_written = self.written_in(Some(name)).iter().any(|table| feeders.contains(table));
-                    if feeder_lags || is_written && (fixed.is_awaited || unaffected.is_some()) {
+                    fixed.reads_a_filling_view |= fill.table.as_ref().is_some_and(|view| filling.contains(view));
+                    if feeder_lags
+                        || fixed.reads_a_filling_view
+                        || is_written && (fixed.is_awaited || unaffected.is_some())
+                    {
                         fixed.rounds = Rounds::None;
                     } else if is_written {
                         fixed.rounds = fixed.rounds.min(Rounds::First);
@@ -144,12 +176,14 @@ impl<'a> Outline<'a> {
                     fixed.is_awaited = false;
                 }
                 Item::Fill(other) => {
-                    has_view_as_feeder |= feeders.contains(other.as_str());
-                    racing.extend(self.written_in(Some(other.as_str())));
+                    has_view_as_feeder |= feeders.contains(other.name.as_str());
+                    racing.extend(self.written_in(Some(other.name.as_str())));
+                    filling.insert(&other.name);
                 }
-                Item::Wait { name: fill, may_fail: false } if fill == name => {
+                Item::Wait { name: fill, may_fail: false } if fill.may_be(&own) => {
                     fixed.is_awaited |= unaffected.take().is_some();
                 }
+                Item::Wait { name: other, may_fail: false } => _ = filling.remove(&other.name),
                 Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
                 Item::Write(Write { table, start, may_fail, inputs, is_volatile }) => {
                     arriving.extend(sources.get(table.as_str()));
@@ -172,8 +206,8 @@ impl<'a> Outline<'a> {
                 }
                 Item::Produce => arriving.extend(&sources),
                 Item::Flush => feeder_lags = false,
-                Item::Fault(fault) => faults.push(*fault),
-                Item::Wait { .. } | Item::Fired(_) | Item::Drained(_) | Item::Throttle => {}
+                Item::Fault(fault) if !fault.properties().keeps_fills_exact => faults.push(*fault),
+                Item::Fault(_) | Item::Wait { .. } | Item::Fired(_) | Item::Drained(_) | Item::Throttle => {}
             }
 
             let Some(unaffected) = unaffected else { continue };
@@ -192,11 +226,12 @@ impl<'a> Outline<'a> {
     pub(crate) fn rules_beside(&self, tables: &BTreeSet<&str>) -> Vec<&'a str> {
         let writes_beside =
             |item: &Item<'_>| matches!(item, Item::Write(write) if !tables.contains(write.table.as_str()));
-        let is_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| match &rule.fault {
-            Fault::Sql(sql) => statements(sql).len() <= items.len() && items.iter().all(writes_beside),
-            Fault::TransferLeader { region: Regions::One(Region::Of(table, _)) | Regions::OfTable(table), .. } => {
-                !tables.contains(table.as_str())
-            }
+        let is_beside = |(rule, items): &&(&Rule, Vec<Item<'_>>)| match rule.lone_fault() {
+            Some(Fault::Sql(sql)) => statements(sql).len() <= items.len() && items.iter().all(writes_beside),
+            Some(Fault::TransferLeader {
+                region: Regions::One(Region::Of(table, _)) | Regions::OfTable(table),
+                ..
+            }) => !tables.contains(table.as_str()),
             _ => false,
         };
         self.rules.iter().filter(is_beside).map(|(rule, _)| rule.name.as_str()).collect()
@@ -208,7 +243,11 @@ impl<'a> Outline<'a> {
             Trigger::Fill(place) => fill == Some(place.fill.as_str()),
             _ => fill.is_none(),
         });
-        rules.flat_map(|(_, items)| items).filter_map(Item::table).collect()
+        let items = Vec::from_iter(rules.flat_map(|(_, items)| items));
+        // A message may be for any source.
+        let has_messages = items.iter().any(|item| matches!(item, Item::Produce));
+        let sources = self.steps.iter().filter(|item| has_messages && matches!(item, Item::Source(_)));
+        items.into_iter().chain(sources).filter_map(Item::table).collect()
     }
 }
 
@@ -241,13 +280,10 @@ pub(super) fn written_by(kind: &WorkloadKind) -> Vec<String> {
     of_workload(kind).iter().filter_map(Item::table).map(str::to_string).collect()
 }
 
-fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
+fn follow<'a>(plan: &Plan, steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
     for step in steps {
         match &step.action {
-            Action::Sql(step) => {
-                let may_fail = step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some());
-                items.extend(read(&step.sql, step.start.clone(), may_fail));
-            }
+            Action::Sql(step) => items.extend(read(&step.sql, step.start.clone(), may_fail(step))),
             Action::Load(load) => items.push(Item::Write(Write {
                 table: load.table.clone(),
                 start: load.start.clone(),
@@ -257,24 +293,32 @@ fn follow<'a>(steps: &'a [Step], read: Read, items: &mut Vec<Item<'a>>) {
             Action::Produce(_) => items.push(Item::Produce),
             Action::Join(name) => items.push(Item::Join(name)),
             Action::Wait(wait) => match &wait.until {
-                Until::Ready(name) => items.push(Item::Wait { name: name.clone(), may_fail: false }),
+                Until::Ready(name) => items.push(Item::Wait { name: Name::of(name), may_fail: false }),
                 Until::Fired(rule) => items.push(Item::Fired(rule)),
                 _ => {}
             },
             // Twice, because its end comes before its start.
-            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(steps, read, items)),
-            Action::Fault(fault) if !fault.properties().keeps_fills_exact => items.push(Item::Fault(fault)),
+            Action::Repeat { times, steps } => (0..(*times).min(2)).for_each(|_| follow(plan, steps, read, items)),
+            Action::Fault(Fault::Sql(sql)) => {
+                match plan.workloads.iter().find(|workload| started_workload(sql) == Some(&workload.name)) {
+                    Some(workload) => items.extend(of_workload(&workload.kind)),
+                    None => items.extend(statements(sql).iter().filter_map(|sql| read(sql, None, false))),
+                }
+            }
+            Action::Fault(fault) => items.push(Item::Fault(fault)),
             _ => {}
         }
     }
 }
 
+pub(super) fn may_fail(step: &crate::scenario::Statement) -> bool {
+    step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some())
+}
+
 fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {
-    match (plan.workloads.iter().find(|workload| rule.starts(&workload.name)), &rule.fault) {
-        (Some(workload), _) => of_workload(&workload.kind),
-        (None, Fault::Sql(sql)) => statements(sql).iter().filter_map(|sql| read(sql, None, false)).collect(),
-        (None, fault) => vec![Item::Fault(fault)],
-    }
+    let mut items = Vec::new();
+    follow(plan, &rule.steps, read, &mut items);
+    items
 }
 
 fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
@@ -296,9 +340,9 @@ fn of_workload<'a>(kind: &WorkloadKind) -> Vec<Item<'a>> {
 pub(crate) fn replaced_views(plan: &Plan) -> BTreeSet<String> {
     let fills = |read: Read| {
         let steps = Outline::read(plan, read).steps.into_iter();
-        Vec::from_iter(steps.filter_map(|item| if let Item::Fill(name) = item { Some(name) } else { None }))
+        Vec::from_iter(steps.filter_map(|item| if let Item::Fill(fill) = item { Some(fill.name) } else { None }))
     };
-    let replacing = fills(|sql, _, _| parse(sql)?.replaced_view().cloned().map(Item::Fill));
+    let replacing = fills(|sql, _, _| Some(Item::Fill(Name::of(parse(sql)?.replaced_view()?))));
     // CREATE OR REPLACE may also create the only view of its name.
     let is_second = |name: &String| fills(of_statement).iter().filter(|other| *other == name).count() > 1;
     replacing.into_iter().filter(is_second).collect()
@@ -311,13 +355,16 @@ pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> 
         Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),
         Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
         Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
-        Statement::CreateView(view) | Statement::ReplaceView(view) => Some(Item::Fill(view.name)),
+        Statement::CreateView(view) | Statement::ReplaceView(view) => Some(Item::Fill(Name::of(&view.name))),
         Statement::RefillConcurrently { name, .. }
         | Statement::RefillView { name }
-        | Statement::RepartitionView { name, .. }
-        | Statement::CreateIndex { name, .. } => Some(Item::Fill(name)),
-        Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
-            start.is_none().then_some(Item::Wait { name, may_fail })
+        | Statement::RepartitionView { name, .. } => Some(Item::Fill(Name::of(&name))),
+        Statement::CreateIndex { name, table, .. } => Some(Item::Fill(Name { name, table: Some(table) })),
+        Statement::WaitFor { what: WaitFor::View(name), .. } => {
+            start.is_none().then_some(Item::Wait { name: Name::of(&name), may_fail })
+        }
+        Statement::WaitFor { what: WaitFor::Index { name, table }, .. } => {
+            start.is_none().then_some(Item::Wait { name: Name { name, table: Some(table) }, may_fail })
         }
         Statement::WaitFor { what: WaitFor::Source(name), .. } => {
             (start.is_none() && !may_fail).then_some(Item::Drained(name))
@@ -357,7 +404,7 @@ mod tests {
         );
         let scenario = crate::scenario::Scenario::parse(&text, "x.toml", "x", std::path::Path::new("."));
         let plan = Plan::resolve(&scenario.unwrap_or_else(|err| panic!("{err}")), 1);
-        Outline::of(&plan).fixed("v", &BTreeSet::from(["t"]), &|_| true).rounds
+        Outline::of(&plan).fixed(Name::of("v"), &BTreeSet::from(["t"]), &|_| true).rounds
     }
 
     #[test]

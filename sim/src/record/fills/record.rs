@@ -16,9 +16,8 @@ use crate::plan::Plan;
 use crate::scenario::Rule;
 use crate::scenario::fault::Fault;
 use crate::scenario::progress::Progress;
-use crate::scenario::target::{Region, Regions, Target};
 use crate::scenario::trigger::Trigger;
-use crate::text::{counted, printable_line};
+use crate::text::counted;
 
 pub(super) struct Record<'a> {
     pub model: &'a Model,
@@ -69,8 +68,8 @@ impl<'a> Record<'a> {
     /// Whether the fault makes a leader of the fill give way, although its `impact` on the source is uncertain.
     pub(crate) fn fails_over(&self, fired: &Fired<'_>) -> bool {
         let source = named(self.model, self.id.source);
-        let stalls = || impact::stalls_source(&fired.rule.fault, &source, &self.model.fills.options);
-        fired.impact == Impact::Uncertain && (fired.at.cause.hits_view || stalls())
+        let stalls = |fault: &Fault| impact::stalls_source(fault, &source, &self.model.fills.options);
+        fired.impact == Impact::Uncertain && (fired.at.cause.hits_view || fired.rule.timed_faults().iter().any(stalls))
     }
 
     /// Whether the rule fired in this fill and in no other.
@@ -181,40 +180,6 @@ impl<'a> Record<'a> {
         match self.fill.course.row_after(position) {
             Some((round, row, _)) => format!("row {row} of round {round}"),
             None => "the end".to_string(),
-        }
-    }
-
-    /// `, 2s later: power loss of the leader of orders/0`
-    pub(crate) fn cause(&self, rule: &Rule) -> String {
-        let delay = rule.after.map(|after| format!(", {after} later")).unwrap_or_default();
-        format!("{delay}: {}", self.fault(&rule.fault))
-    }
-
-    fn fault(&self, fault: &Fault) -> String {
-        let source = named(self.model, self.id.source);
-        let name = |own: &Region| match own {
-            Region::It => region(self.model, self.id.source),
-            other => printable_line(&other.to_string()),
-        };
-        let whom = |target: &Target| match target {
-            Target::It => format!("the leader of {}", name(&source)),
-            Target::Leader(Region::Meta) => "meta's leader".to_string(),
-            Target::Leader(region) => format!("the leader of {}", name(region)),
-            Target::Follower(region) | Target::RandomFollower(region) => format!("a follower of {}", name(region)),
-            Target::EveryNode => "all nodes".to_string(),
-            other => other.to_string(),
-        };
-        let properties = fault.properties();
-        if let (Some(noun), [target]) = (properties.noun, properties.targets.as_slice()) {
-            return format!("{noun} {}", whom(target));
-        }
-        match fault {
-            Fault::TransferLeader { region: Regions::One(region), .. } => {
-                format!("leader transfer of {}", name(region))
-            }
-            Fault::TransferLeader { region, .. } => format!("leader transfer of {region}"),
-            Fault::Sql(sql) => printable_line(&sql.split_whitespace().collect::<Vec<_>>().join(" ")),
-            other => crate::outcome::wording::naming_it(&other.plain(), &name(&Region::It)),
         }
     }
 

@@ -6,12 +6,12 @@ use engine::catalog::TableDef;
 use engine::sql::{Function, stage_plan};
 use engine::types::{FeederLeg, RegionId};
 
-use super::Journal;
 use super::lines::Writer;
 use super::outline::Outline;
 use super::receipt::cause_of;
 use super::record::{Fired, Record};
 use super::script::Script;
+use super::{Journal, unplaced};
 use crate::facts::Model;
 use crate::facts::fills::course::{Batch, Course, Round};
 use crate::facts::fills::resumes::Resume;
@@ -129,15 +129,7 @@ impl Snapshot {
         for of_object in fills.chunk_by(|(_, a), (_, b)| a.object == b.object) {
             // The last stage is the view itself.
             let (last, Fill { name, object, .. }) = of_object[of_object.len() - 1];
-            let kind = match last.subject {
-                Subject::View(leg) if model.table(leg.view).is_some_and(|table| table.schema.sink().is_some()) => {
-                    "sink"
-                }
-                Subject::View(_) => "view",
-                Subject::Index(_) => "index",
-            };
-            let ending = endings[object];
-            let title = format!("{kind} {}", printable_line(name));
+            let (ending, title) = (endings[object], title(model, last));
             // The schedule decides which fills of a `ddl` workload begin. A run from stores has no model of their rows.
             let has_churn = plan.workloads.iter().any(|workload| matches!(workload.kind, WorkloadKind::Ddl { .. }));
             let is_listed = !has_churn || outline.creates(name) || ending == Ending::Wrong;
@@ -159,7 +151,7 @@ impl Snapshot {
                 }
             }
 
-            let end = ending.text(kind != "index");
+            let end = ending.text(matches!(last.subject, Subject::View(_)));
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
                 self.lines.extend([format!("{title}: {end}"), String::new()]);
@@ -169,6 +161,7 @@ impl Snapshot {
         if self.lines.pop().is_none() {
             self.lines.push(format!("no view or index {}was filled", if fills.is_empty() { "" } else { "of a step " }));
         }
+        self.lines.extend(unplaced::lines(plan, model.lacks_history));
     }
 }
 
@@ -194,9 +187,35 @@ fn resumed(name: &str, fill: &Fill, plan: &Plan, resume: Resume) -> Resumed {
     }
 }
 
-/// `revenue <- orders/0`
+/// `revenue <- orders/0`. Further fills of that name from that region follow as `revenue <- orders/0 (fill 2)`.
 pub(super) fn leg_name(model: &Model, id: FillId) -> String {
-    format!("{} <- {}", printable_line(&model.fills.get(id).name), region(model, id.source))
+    let (name, source) = (&model.fills.get(id).name, region(model, id.source));
+    let earlier = model.fills.iter().take_while(|(other, _)| *other != id);
+    match earlier.filter(|(other, fill)| fill.name == *name && region(model, other.source) == source).count() {
+        0 => format!("{} <- {source}", printable_line(name)),
+        earlier => format!("{} <- {source} (fill {})", printable_line(name), earlier + 1),
+    }
+}
+
+/// `view revenue`. An index has its table too, if another table's index has its name: `index by_day on orders`.
+fn title(model: &Model, id: FillId) -> String {
+    let name = &model.fills.get(id).name;
+    let kind = match id.subject {
+        Subject::View(leg) if model.table(leg.view).is_some_and(|table| table.schema.sink().is_some()) => "sink",
+        Subject::View(_) => "view",
+        Subject::Index(_) => "index",
+    };
+    let is_namesake = |table: &&str| {
+        let mut others = model.fills.iter().filter(|(_, fill)| fill.name == *name);
+        others.any(|(other, _)| indexed_table(model, other).is_some_and(|other| other != *table))
+    };
+    let table = indexed_table(model, id).filter(is_namesake).map(|table| format!(" on {table}")).unwrap_or_default();
+    printable_line(&format!("{kind} {name}{table}"))
+}
+
+/// The table or view that the fill builds an index of. None: it fills a view.
+pub(super) fn indexed_table(model: &Model, id: FillId) -> Option<&str> {
+    model.table(id.source.table()).filter(|_| matches!(id.subject, Subject::Index(_))).map(TableDef::public_name)
 }
 
 /// The snapshot says that the fill resumed after these rules.
@@ -289,7 +308,8 @@ impl Journal {
         let hits: Vec<_> = faults.iter().filter(|fault| fault.source == source && (fault.hit || fault.muted)).collect();
         let fired = model.fills.iter().filter(|(_, fill)| fill.interruption(&rule.name).is_some()).count();
         let regions: Vec<RegionId> = model.fills.iter().map(|(id, _)| id.source).collect();
-        if hits.len() < fired && !rule.fault.is_an_end() {
+        // Each fault of a script has its own account.
+        if hits.len() < fired && rule.lone_fault().is_some_and(|fault| !fault.is_an_end()) {
             for region in regions.into_iter().filter(|id| hits.iter().all(|hit| hit.region != Some(id.to_string()))) {
                 self.missed(model, region, &rule.name);
             }

@@ -9,7 +9,6 @@ use crate::plan::{Origin, Plan};
 use crate::reduce::Kept;
 use crate::scenario::answer::{Answer, DEADLINE, UNKNOWN_OUTCOME};
 use crate::scenario::build::statement;
-use crate::scenario::steps::{all_steps, each_step};
 use crate::scenario::{Action, DrawnRule, Scenario, Statement, Step, Unknown, Workload};
 use crate::search::vary::resolve_like;
 
@@ -69,7 +68,7 @@ pub(crate) fn draft(
 /// scenario for each, in which only that one has the line.
 pub(super) fn suspects(draft: &Scenario, goal: &Goal) -> Vec<Scenario> {
     let shares = |step: &Step| Some(step.id()) == goal.line && !matches!(step.action, Action::Repeat { .. });
-    let steps = all_steps(&draft.steps).into_iter().filter(|step| shares(step)).count();
+    let steps = draft.listed_steps().into_iter().filter(|step| shares(step)).count();
     let sharers = steps + draft.expect.holds.len();
     if sharers < 2 {
         return Vec::new();
@@ -79,7 +78,7 @@ pub(super) fn suspects(draft: &Scenario, goal: &Goal) -> Vec<Scenario> {
     let with_only = |suspect: usize| {
         let mut scenario = draft.clone();
         let mut at: usize = 0;
-        each_step(&mut scenario.steps, &mut |step| {
+        scenario.each_listed_step(&mut |step| {
             if shares(step) {
                 if at != suspect {
                     step.line = Line::of(free + at as u32);
@@ -96,7 +95,7 @@ pub(super) fn suspects(draft: &Scenario, goal: &Goal) -> Vec<Scenario> {
 
 /// Makes the steps that did not fail expect nothing of their answers. They send the same statements as before.
 pub(super) fn drop_claims(draft: &mut Scenario, goal: &Goal) {
-    each_step(&mut draft.steps, &mut |step| match &mut step.action {
+    draft.each_listed_step(&mut |step| match &mut step.action {
         _ if Some(step.line.number()) == goal.line => {}
         // A shrunk scenario has no cost snapshot. The pause keeps its schedule.
         Action::Measure(_) => step.action = Action::Sleep(crate::scenario::period::Period::ms(1)),

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::goal::Goal;
-use super::parts::{Size, faults};
+use super::parts::{Size, faults, retain_everywhere};
 use super::passes::without_faults;
 use super::search::Found;
 use super::{Error, Lab, safety_oracles};
@@ -17,7 +17,7 @@ use crate::reduce::trials::Halt;
 use crate::run::Setup;
 use crate::scenario::fault::{Death, Fault, Profile};
 use crate::scenario::folders::move_to;
-use crate::scenario::steps::{all_steps, fault_of, retain_steps};
+use crate::scenario::steps::{all_steps, fault_of};
 use crate::scenario::target::Target;
 use crate::scenario::{self, Action, Exempt, Scenario};
 use crate::text::printable_line;
@@ -182,7 +182,7 @@ fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<Str
     let mut probed = scenario.clone();
     probed.expect.holds.clear();
     probed.expect.happened.retain(|claim| Some(claim.text.as_str()) != lab.goal.claim());
-    retain_steps(&mut probed.steps, &|step| Some(step.id()) != lab.goal.line);
+    retain_everywhere(&mut probed, &|step| Some(step.id()) != lab.goal.line);
     let (mut report, mut doubt) = (lab.run_without(&oracles, &probed, seed)?, None);
     if !has_ended(&report) {
         doubt = (!lab.goal.is_expectation() && !lab.goal.is_met(&report)).then(|| {
@@ -215,7 +215,7 @@ fn probe(lab: &Lab<'_>, scenario: &mut Scenario, seed: u64) -> Result<Option<Str
 /// The lines of all steps and `holds` queries, in order.
 fn lines(scenario: &Scenario) -> Vec<u32> {
     // Steps inside of a `repeat` may share its line, and the `repeat` itself never fails.
-    let steps = all_steps(&scenario.steps).into_iter().filter(|step| !matches!(step.action, Action::Repeat { .. }));
+    let steps = scenario.listed_steps().into_iter().filter(|step| !matches!(step.action, Action::Repeat { .. }));
     steps.map(|step| step.id()).chain(scenario.expect.holds.iter().map(|held| held.line)).collect()
 }
 

@@ -12,7 +12,7 @@ use crate::outcome::report::Report;
 use crate::scenario::build::statement;
 use crate::scenario::fault::{Fault, Profile};
 use crate::scenario::steps::{all_steps, fault_of, retain_steps};
-use crate::scenario::{Action, Scenario, Statement, Step, Until, WorkloadKind};
+use crate::scenario::{Action, DrawnRule, Rule, Scenario, Statement, Step, Until, WorkloadKind};
 use crate::statement::{Kind, facts, kind};
 use crate::text::without_numbers;
 
@@ -91,19 +91,28 @@ impl Goal {
 
     /// Whether `after`, an edit of `before`, passes on a correct engine if `before` does.
     pub(crate) fn allows(&self, before: &Scenario, after: &Scenario) -> bool {
-        let steps = all_steps(&after.steps);
+        let steps = after.listed_steps();
         let stays = |step: &&Step| steps.iter().any(|kept| kept.id() == step.id() && is_same(step, kept));
         let grounds = self.grounds(before);
-        let pinned = self.pinned(before, after, &grounds);
-        let rules =
-            || before.rules.iter().filter(|drawn| grounds.needs_faults || grounds.is_written_by(&drawn.rule.fault));
+        let pinned = self.pinned(&before.steps, after, &grounds);
+        let rule_stays = |drawn: &DrawnRule| match drawn.rule.lone_fault() {
+            Some(fault) => !(grounds.needs_faults || grounds.is_written_by(fault)) || after.rules.contains(drawn),
+            None => {
+                let pinned = self.pinned(&drawn.rule.steps, after, &grounds);
+                let kept = after.rules.iter().find(|kept| has_same_trigger(&kept.rule, &drawn.rule));
+                let kept = kept.map_or_else(Vec::new, |kept| all_steps(&kept.rule.steps));
+                // A fault that is left alone has lost its line.
+                let is_kept = |step: &Step, kept: &Step| [0, step.id()].contains(&kept.id()) && is_same(step, kept);
+                pinned.iter().all(|step| kept.iter().any(|kept| is_kept(step, kept)))
+            }
+        };
         let feeds = |words: BTreeSet<String>| !grounds.is_monotone && !words.is_disjoint(&grounds.relations);
         let mut workloads = before.workloads.iter().filter(|workload| feeds(workload_words(workload)));
         let lines = steps.iter().map(|step| step.id()).chain(after.rules.iter().map(|drawn| drawn.rule.line));
         let lost_ends = &ends(before) - &lines.collect();
         pinned.iter().all(stays)
             && after.expect.holds == before.expect.holds
-            && rules().all(|drawn| after.rules.contains(drawn))
+            && before.rules.iter().all(rule_stays)
             && workloads.all(|workload| after.workloads.contains(workload))
             && (!grounds.needs_faults || (&before.storms, &before.cluster) == (&after.storms, &after.cluster))
             && (lost_ends.is_empty() || !needs_any(before, after, &lost_ends))
@@ -120,7 +129,7 @@ impl Goal {
         if self.has_control || !self.is_expectation() {
             return Grounds::default();
         }
-        let steps = all_steps(&scenario.steps);
+        let steps = scenario.listed_steps();
         if self.claim().is_some() {
             let relations = steps.iter().copied().filter_map(made_by).collect();
             return Grounds { relations, is_monotone: false, needs_faults: true };
@@ -154,7 +163,10 @@ impl Goal {
         };
         let made: Vec<(String, &Step)> = steps.iter().filter_map(|step| Some((made_by(step)?, *step))).collect();
         let names: BTreeSet<String> = made.iter().map(|(name, _)| name.clone()).collect();
-        grounds.relations = &grounds.relations & &names;
+        // What a script sees of its fill depends on the rows of that fill.
+        let is_in_a_script = all_steps(&scenario.steps).iter().all(|own| Some(own.id()) != self.line) && step.is_some();
+        grounds.relations =
+            if is_in_a_script && grounds.needs_faults { names.clone() } else { &grounds.relations & &names };
         // A view comes after what it reads.
         for (name, step) in made.iter().rev() {
             if grounds.relations.contains(name) {
@@ -166,11 +178,12 @@ impl Goal {
         grounds
     }
 
-    /// The steps of `before` that must stay as they are.
-    fn pinned<'a>(&self, before: &'a Scenario, after: &Scenario, grounds: &Grounds) -> Vec<&'a Step> {
-        let steps = all_steps(&before.steps);
+    /// The steps of one list that must stay as they are in `after`.
+    fn pinned<'a>(&self, list: &'a [Step], after: &Scenario, grounds: &Grounds) -> Vec<&'a Step> {
+        let steps = all_steps(list);
         // What lies between two damages may be the time that the replicas need to repair the first.
-        let damages = all_steps(&after.steps)
+        let damages = after
+            .listed_steps()
             .into_iter()
             .filter(|step| fault_of(step).is_some_and(|fault| fault.properties().needs_replicas()));
         let damages: Vec<usize> =
@@ -244,6 +257,11 @@ fn needs_any(before: &Scenario, after: &Scenario, lost: &BTreeSet<u32>) -> bool 
     retain_steps(&mut restored.steps, &|step| kept.contains(&step.id()));
     restored.rules.retain(|drawn| kept.contains(&drawn.rule.line));
     !ends(&restored).is_disjoint(lost)
+}
+
+/// Whether two rules differ at most in their steps.
+fn has_same_trigger(one: &Rule, other: &Rule) -> bool {
+    *one == Rule { steps: one.steps.clone(), at_once: one.at_once, ..other.clone() }
 }
 
 /// Whether two steps do the same. How a client treats a lost answer does not matter here.

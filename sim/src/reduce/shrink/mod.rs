@@ -178,7 +178,7 @@ impl Lab<'_> {
     /// The control run: without its faults the scenario meets its expectations, so the faults cause the failure.
     fn passes_without_faults(&self, scenario: &Scenario, seed: u64) -> Result<bool, Halt> {
         let calm = passes::without_faults(scenario);
-        let lines = crate::scenario::steps::all_steps(&calm.steps).into_iter().map(|step| step.id());
+        let lines = calm.listed_steps().into_iter().map(|step| step.id());
         let mut lines = lines.chain(calm.expect.holds.iter().map(|held| held.line));
         if self.goal.line.is_some_and(|failed| !lines.any(|line| line == failed)) {
             return Ok(false);

@@ -13,8 +13,9 @@ use crate::plan::Plan;
 use crate::scenario::clients::names as client_names;
 use crate::scenario::fault::properties::{End, Role};
 use crate::scenario::fault::{Fault, Profile};
+use crate::scenario::rule_sql::started_workload;
 use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
-use crate::scenario::{Action, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
+use crate::scenario::{Action, Rule, Scenario, Statement, Step, Until, Wait, Workload, WorkloadKind};
 use crate::statement::{facts, kind};
 use crate::text::counted;
 
@@ -32,9 +33,11 @@ impl Size {
     pub(crate) fn of_resolved(plan: &Plan) -> Size {
         let mut size = Size::of_steps(&plan.steps);
         for rule in &plan.rules {
-            size.add(&rule.fault, rule.times);
+            let once = Size::of_steps(&rule.steps);
+            size.faults += once.faults * rule.times;
+            size.statements += once.statements * rule.times;
         }
-        let open = open_faults(&plan.steps, plan.rules.iter().map(|rule| &rule.fault));
+        let open = open_faults(&plan.steps, plan.rules.iter().flat_map(Rule::open_faults));
         let ends = needed_ends(&plan.steps, &open);
         let is_restart = |step: &&Step| matches!(step.action, Action::Fault(Fault::Restart(_)));
         size.faults -= plan.steps.iter().filter(is_restart).filter(|step| ends.contains(&step.id())).count() as u64;
@@ -55,7 +58,7 @@ impl Size {
             match &step.action {
                 Action::Sql(_) | Action::Check(_) | Action::Produce(_) | Action::Ending(_) => size.statements += 1,
                 Action::Load(load) => size.statements += load.rows.map_or(1, |rows| rows.div_ceil(load.batch.max(1))),
-                Action::Fault(fault) => size.add(fault, 1),
+                Action::Fault(fault) => size.add(fault),
                 Action::Repeat { times, steps } => {
                     let once = Size::of_steps(steps);
                     size.faults += once.faults * u64::from(*times);
@@ -67,10 +70,10 @@ impl Size {
         size
     }
 
-    fn add(&mut self, fault: &Fault, times: u64) {
+    fn add(&mut self, fault: &Fault) {
         match fault.properties().role {
-            Role::Statement => self.statements += times,
-            Role::Disruption | Role::Ends(End::Restart) => self.faults += times,
+            Role::Statement => self.statements += 1,
+            Role::Disruption | Role::Ends(End::Restart) => self.faults += 1,
             Role::Setting | Role::Ends(_) => {}
         }
     }
@@ -84,7 +87,7 @@ impl fmt::Display for Size {
 
 /// The first line that no step, rule or `holds` query has. All lines after it are free too.
 pub(crate) fn free_line(scenario: &Scenario) -> u32 {
-    let steps = all_steps(&scenario.steps).into_iter().map(|step| step.id());
+    let steps = scenario.listed_steps().into_iter().map(|step| step.id());
     let rules = scenario.rules.iter().map(|drawn| drawn.rule.line);
     steps.chain(rules).chain(scenario.expect.holds.iter().map(|held| held.line)).max().unwrap_or(0) + 1
 }
@@ -92,11 +95,11 @@ pub(crate) fn free_line(scenario: &Scenario) -> u32 {
 /// The faults of all steps and rules.
 pub(crate) fn faults(scenario: &Scenario) -> Vec<&Fault> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(fault_of);
-    steps.chain(scenario.rules.iter().map(|drawn| &drawn.rule.fault)).collect()
+    steps.chain(scenario.rules.iter().flat_map(|drawn| drawn.rule.faults())).collect()
 }
 
 /// Whether `fault` lasts until a step like `end`.
-fn is_ended_by(fault: &Fault, end: &Fault) -> bool {
+pub(crate) fn is_ended_by(fault: &Fault, end: &Fault) -> bool {
     fault.properties().awaits.map(Role::Ends) == Some(end.properties().role)
 }
 
@@ -125,10 +128,10 @@ fn needed_ends(steps: &[Step], open: &[(usize, &Fault)]) -> BTreeSet<u32> {
 
 /// The lines of the steps and rules that end a fault of the scenario.
 pub(crate) fn ends(scenario: &Scenario) -> BTreeSet<u32> {
-    let open = open_faults(&scenario.steps, scenario.rules.iter().map(|drawn| &drawn.rule.fault));
+    let open = open_faults(&scenario.steps, scenario.rules.iter().flat_map(|drawn| drawn.rule.open_faults()));
     let mut ends = needed_ends(&scenario.steps, &open);
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
-    let rules = rules.filter(|rule| open.iter().any(|(_, fault)| is_ended_by(fault, &rule.fault)));
+    let rules = rules.filter(|rule| rule.faults().any(|end| open.iter().any(|(_, fault)| is_ended_by(fault, end))));
     ends.extend(rules.map(|rule| rule.line));
     ends
 }
@@ -162,15 +165,16 @@ pub(crate) fn workload_words(workload: &Workload) -> BTreeSet<String> {
 
 /// Renames nodes (`n2`) or regions (`flights/1`) in all faults, waits, rules and clients.
 pub(crate) fn rename(scenario: &mut Scenario, new: &impl Fn(&str) -> Option<String>) {
-    each_step(&mut scenario.steps, &mut |step| match &mut step.action {
+    let in_step = &mut |step: &mut Step| match &mut step.action {
         Action::Fault(fault) => reword(fault, new),
         Action::Wait(wait) => reword(wait, new),
         Action::Sql(statement) => reword(&mut statement.node, new),
         _ => {}
-    });
+    };
+    each_step(&mut scenario.steps, in_step);
     for drawn in &mut scenario.rules {
         reword(&mut drawn.rule.on, new);
-        reword(&mut drawn.rule.fault, new);
+        each_step(&mut drawn.rule.steps, in_step);
     }
     scenario.storms.iter_mut().for_each(|storm| reword(&mut storm.targets, new));
     scenario.cluster.first_leaders.values_mut().for_each(|node| reword(node, new));
@@ -198,9 +202,8 @@ fn each_text(value: &mut Value, change: &mut impl FnMut(&mut String)) {
 
 /// Removes from `after`, an edit of `before`, what cannot stay without the parts that the edit removed.
 pub(crate) fn remove_orphans(before: &Scenario, after: &mut Scenario) {
-    let made = |scenario: &Scenario| -> BTreeSet<String> {
-        all_steps(&scenario.steps).into_iter().filter_map(made_by).collect()
-    };
+    let made =
+        |scenario: &Scenario| -> BTreeSet<String> { scenario.listed_steps().into_iter().filter_map(made_by).collect() };
     let (made_before, mut gone) = (made(before), BTreeSet::new());
     // A view that goes with its table takes its own readers along.
     loop {
@@ -210,30 +213,43 @@ pub(crate) fn remove_orphans(before: &Scenario, after: &mut Scenario) {
         }
         gone = missing;
         let is_repeat = |step: &Step| matches!(step.action, Action::Repeat { .. });
-        retain_steps(&mut after.steps, &|step| is_repeat(step) || words(&step.action).is_disjoint(&gone));
-        after.rules.retain(|drawn| words(&(&drawn.rule.on, &drawn.rule.each, &drawn.rule.fault)).is_disjoint(&gone));
+        retain_everywhere(after, &|step| is_repeat(step) || words(&step.action).is_disjoint(&gone));
+        after.rules.retain(|drawn| words(&(&drawn.rule.on, &drawn.rule.each)).is_disjoint(&gone));
         after.workloads.retain(|workload| workload_words(workload).is_disjoint(&gone));
         after.storms.retain(|storm| words(&storm.targets).is_disjoint(&gone));
         after.expect.holds.retain(|held| words(&held.sql).is_disjoint(&gone));
     }
 
     let idle_ends = &ends(before) - &ends(after);
-    after.rules.retain(|drawn| !idle_ends.contains(&drawn.rule.line));
-    for gone in before.workloads.iter().filter(|one| after.workloads.iter().all(|kept| kept.name != one.name)) {
-        after.rules.retain(|drawn| !drawn.rule.starts(&gone.name));
+    after.rules.retain(|drawn| drawn.rule.is_script() || !idle_ends.contains(&drawn.rule.line));
+    let is_gone = |name: &String| after.workloads.iter().all(|kept| kept.name != *name);
+    for gone in Vec::from_iter(before.workloads.iter().filter(|one| is_gone(&one.name))) {
+        let starts_it = |fault: &Fault| matches!(fault, Fault::Sql(sql) if started_workload(sql) == Some(&gone.name));
+        retain_everywhere(after, &|step| !fault_of(step).is_some_and(starts_it));
     }
-    let started: BTreeSet<String> = all_steps(&after.steps).into_iter().filter_map(started_by).cloned().collect();
-    let rules: BTreeSet<&String> = after.rules.iter().map(|drawn| &drawn.rule.name).collect();
+    let started: BTreeSet<String> = after.listed_steps().into_iter().filter_map(started_by).cloned().collect();
+    let rules = BTreeSet::from_iter(after.rules.iter().map(|drawn| drawn.rule.name.clone()));
     after.storms.retain(|storm| storm.after_rule.as_ref().is_none_or(|rule| rules.contains(rule)));
-    retain_steps(&mut after.steps, &|step| match &step.action {
+    retain_steps(&mut after.steps, &|step| fault_of(step).is_none() || !idle_ends.contains(&step.id()));
+    retain_everywhere(after, &|step| match &step.action {
         Action::Join(name) => started.contains(name),
         Action::Wait(Wait { until: Until::Fired(rule), .. }) => rules.contains(rule),
-        Action::Fault(_) => !idle_ends.contains(&step.id()),
         _ => true,
     });
 
-    let clients = client_names(&after.steps, &after.workloads);
-    after.cluster.clients.retain(|name, _| clients.contains(&name.as_str()));
+    let clients = Vec::from_iter(client_names(&after.listed_steps(), &after.workloads).into_iter().map(String::from));
+    after.cluster.clients.retain(|name, _| clients.contains(name));
+}
+
+/// Keeps the steps that `stays` names, also in rules. A rule goes with its last step.
+pub(crate) fn retain_everywhere(scenario: &mut Scenario, stays: &impl Fn(&Step) -> bool) {
+    retain_steps(&mut scenario.steps, stays);
+    for drawn in &mut scenario.rules {
+        if !all_steps(&drawn.rule.steps).into_iter().all(stays) {
+            drawn.rule.edit_steps(|steps| retain_steps(steps, stays));
+        }
+    }
+    scenario.rules.retain(|drawn| !drawn.rule.steps.is_empty());
 }
 
 /// The name under which a step goes on beside the later ones.

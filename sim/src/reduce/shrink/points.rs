@@ -4,6 +4,7 @@ use crate::outcome::injected::{InjectedFault, Point, Source};
 use crate::outcome::report::Report;
 use crate::plan::{At, Plan};
 use crate::scenario::condition::Condition;
+use crate::scenario::fault::Fault;
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{DrawnRule, Scenario};
 
@@ -15,7 +16,7 @@ pub(crate) fn tie_to_points(scenario: &mut Scenario, plan: &Plan, report: &Repor
         let Some((on, nth)) = trigger(injected, at, &report.points) else { continue };
         let name = injected.source.to_string();
         for DrawnRule { rule, nth_most } in scenario.rules.iter_mut().filter(|drawn| drawn.rule.name == name) {
-            rule.at_once = rule.fault.is_a_death() && matches!(on, Trigger::Event(_));
+            rule.at_once = rule.first_fault().is_some_and(Fault::is_a_death) && matches!(on, Trigger::Event(_));
             (rule.on, rule.after) = (on.clone(), None);
             (rule.nth, *nth_most) = (nth, nth);
         }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+use engine::catalog::TableDef;
 use engine::meta::MetaState;
 use engine::meta::view::ViewState;
 use engine::types::{IndexId, TableId};
@@ -75,7 +76,8 @@ impl Endings<'_> {
 
     fn of_index(&self, table: TableId, id: IndexId) -> Ending {
         if self.views.was_replaced(table) {
-            return Ending::Replaced;
+            let has_it = |view: &TableDef| view.schema.indexes().iter().any(|index| index.id == id);
+            return if self.model.table(table).is_none_or(has_it) { Ending::Replaced } else { Ending::Dropped };
         }
         let Some(table) = self.meta.tables().find(|known| known.id == table) else { return Ending::Dropped };
         let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else { return Ending::Dropped };

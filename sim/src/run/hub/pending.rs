@@ -17,12 +17,14 @@
 //! | Has `sql` | The statements have returned, or one of them waits for the fill |
 //! | Starts a workload | The workload has written |
 //! | Injects any other fault | The fault has begun |
+//! | Has a script | Each of its faults has taken effect, and its last step has returned or waits for the fill |
 //!
 //! After a transfer with `back_after` the fill goes on, but the next rule and the end of the round wait for the
 //! hand-back.
 //!
 //! A rule times out at its *bound*: 20 s or 10 × `election_max_ms`, whichever is longer, plus its `after` and
-//! `back_after`.
+//! `back_after`. The time of a script does not count, because each step has its own timeout. Nor does the time of an exact
+//! rule's `sql`, unless a branch may block it.
 //!
 //! A rule may also wait for the *victim* of an earlier rule, if that rule's `for` or `restart_after` is shorter than
 //! the bound. The fill may end before the last victim is back.
@@ -40,6 +42,7 @@ use engine::types::{NodeId, RegionId};
 
 use crate::facts::fills::FillId;
 use crate::plan::Plan;
+use crate::scenario::Rule;
 
 /// A rule may take so many election timeouts. That allows for an election with split votes, and a handover after it.
 const ELECTIONS_MAX: u32 = 10;
@@ -70,8 +73,10 @@ pub(in crate::run) enum Awaited {
     /// The leader has accepted the transfer back to the old one.
     HandBack,
     Join(NodeId),
-    /// The rule's statements have returned, or the next one waits for the fill.
-    Answer,
+    /// Meta has accepted the removal of a node.
+    Removal,
+    /// The rule's script or its statements have returned, or the next one waits for the fill.
+    Steps,
     /// The workload of this name has written, or has ended.
     Write(String),
 }
@@ -80,9 +85,11 @@ pub(in crate::run) enum Awaited {
 pub(in crate::run) struct Pending {
     pub id: FillId,
     pub rule: String,
-    /// The rule kills before the code that emitted its event continues. Such rules fire together if they share a place.
+    /// The rule only kills, before the code that emitted its event continues. Such rules fire together if they share a place.
     pub at_once: bool,
     pub awaited: Vec<Awaited>,
+    /// Its bound does not run while it awaits its steps.
+    is_patient: bool,
     /// From its firing to the end of its bound.
     times: Range<Duration>,
 }
@@ -127,6 +134,8 @@ pub(in crate::run) struct Pendings {
     pub control: Control,
     /// The longest time that a rule may take, after its own delay.
     pub bound: Duration,
+    /// A branch adds a fault that no step ends.
+    has_added_fault: bool,
     /// The time for which pages have been held so far.
     pub held: Stopwatch,
     /// The part of it in which a fill could have made progress.
@@ -155,6 +164,7 @@ impl Pendings {
         Pendings {
             control: Control::None,
             bound: election.saturating_mul(ELECTIONS_MAX).max(BOUND_MIN),
+            has_added_fault: plan.branches.iter().any(|branch| branch.fault.is_some()),
             held: Stopwatch::default(),
             delayed: Stopwatch::default(),
             all: Vec::new(),
@@ -166,30 +176,24 @@ impl Pendings {
 
     /// Makes a rule pending. `times` has the time of its firing, and the delay until its injection. `rest` is the range
     /// of positions from the rule's place to the end of the round.
-    pub(super) fn begin(
-        &mut self,
-        id: FillId,
-        rule: &str,
-        at_once: bool,
-        times: (Duration, Duration),
-        rest: Range<u64>,
-    ) {
+    pub(super) fn begin(&mut self, id: FillId, rule: &Rule, times: (Duration, Duration), rest: Range<u64>) {
         let (at, delay) = times;
-        if self.control == Control::None || self.is_excused(id, rule) {
+        if self.control == Control::None || self.is_excused(id, &rule.name) {
             return;
         }
         let until = at.saturating_add(delay).saturating_add(self.bound);
         self.all.push(Pending {
             id,
-            rule: rule.to_string(),
-            at_once,
-            awaited: vec![Awaited::Injection],
+            rule: rule.name.clone(),
+            at_once: rule.only_kills_at_once(),
+            awaited: if rule.is_script() { vec![Awaited::Injection, Awaited::Steps] } else { vec![Awaited::Injection] },
+            is_patient: rule.is_script() || rule.is_exact() && !self.has_added_fault,
             times: at..until,
         });
 
-        if let Some(Storm { last, .. }) = self.storms.get(rule) {
+        if let Some(Storm { last, .. }) = self.storms.get(&rule.name) {
             let lasts = last.saturating_add(AFTER_A_STORM).min(self.bound);
-            self.paces.push(Pace { id, rule: rule.to_string(), positions: rest, times: at..at.saturating_add(lasts) });
+            self.paces.push(Pace { id, rule: rule.name.clone(), positions: rest, times: at..at.saturating_add(lasts) });
         }
     }
 
@@ -225,8 +229,30 @@ impl Pendings {
 
     /// Removes the rules that have taken effect or have exceeded their bound. Returns their fills.
     pub(super) fn remove_settled(&mut self, now: Duration) -> Vec<FillId> {
-        let settled = self.all.extract_if(.., |pending| pending.awaited.is_empty() || pending.times.end <= now);
+        let is_overdue = |pending: &Pending| pending.times.end <= now && !pending.is_in_its_steps();
+        let settled = self.all.extract_if(.., |pending| pending.awaited.is_empty() || is_overdue(pending));
         settled.map(|pending| pending.id).collect()
+    }
+
+    /// The steps of the rule have returned, or the next one waits for its fill from `source`.
+    pub(crate) fn end_steps(&mut self, rule: &str, source: Option<RegionId>, now: Duration) {
+        self.count_scripts(now);
+        let Some(pending) = self.get_mut(rule, source) else { return };
+        if pending.is_in_its_steps() {
+            pending.prolong(now - pending.times.start);
+        }
+        pending.awaited.retain(|awaited| *awaited != Awaited::Steps);
+    }
+
+    /// Counts the time of the running scripts as held. No page shows that time while the fill has no leader.
+    pub(crate) fn count_scripts(&mut self, now: Duration) {
+        let running = self.all.iter().filter(|pending| pending.is_in_its_steps());
+        if let Some(since) = running.map(|pending| pending.times.start).min()
+            && self.control == Control::Hold
+        {
+            self.held.add(since..now);
+            self.delayed.add(since..now);
+        }
     }
 
     /// From now on the fill does not wait for the rule.
@@ -269,6 +295,16 @@ impl Pending {
     /// Whether the rule has taken effect, and only its victims are not back yet.
     pub(crate) fn awaits_only_returns(&self) -> bool {
         !self.awaited.is_empty() && self.awaited.iter().all(|awaited| matches!(awaited, Awaited::Return(_)))
+    }
+
+    /// Whether its fill still waits for it.
+    pub(crate) fn is_to_take_effect(&self) -> bool {
+        self.awaited.iter().any(|awaited| !matches!(awaited, Awaited::Return(_) | Awaited::HandBack))
+    }
+
+    /// Whether it waits for its steps without a bound.
+    fn is_in_its_steps(&self) -> bool {
+        self.is_patient && self.awaited.contains(&Awaited::Steps)
     }
 
     /// Adds a time that the rule itself asks for to its bound.

@@ -152,7 +152,7 @@ impl Rules {
                 // If a rule cannot fire yet and the fill is held for it, the later rules wait too.
                 let must_follow = can_hold || has_rows_left && hits_leader;
                 let follows_another =
-                    must_follow && self.pending.of_fill(id).any(|other| !(other.at_once && rule.at_once));
+                    must_follow && self.pending.of_fill(id).any(|other| !(other.at_once && rule.only_kills_at_once()));
                 if follows_another || !is_due || hits_leader && killed.contains(&leader) {
                     if can_hold && !self.pending.is_excused(id, &rule.name) {
                         break;
@@ -161,14 +161,26 @@ impl Rules {
                 }
 
                 // Fire the rule, and make it pending.
+                let is_at_written_row = can_hold && self.is_at_written_row(model, id, order, position);
                 let table = |table: u32| model.name(table);
                 let Some(firing) = self.armed[order].count(leader, Some(id.source), &table) else { continue };
                 self.interrupt(model, journal, at, id, order, position);
                 killed.extend((hits_leader && firing.at_once).then_some(leader));
-                firings.push(firing);
+                firings.push(Firing { is_at_written_row, ..firing });
             }
         }
         firings
+    }
+
+    /// Whether the rule number `order` stops its fill where full batches reach its place. It fires at `position`.
+    fn is_at_written_row(&self, model: &Model, id: FillId, order: usize, position: u64) -> bool {
+        let (armed, Fill { course, batch_rows, .. }) = (&self.armed[order], model.fills.get(id));
+        let written = self.aim.place(model, id, armed).and_then(|place| {
+            let start = course.start_of(place.round()? as usize - 1);
+            Some(start + (wanted(course, place)? - start).checked_next_multiple_of(*batch_rows)?)
+        });
+        let is_held = armed.rule.is_exact() && !self.pending.is_excused(id, &armed.rule.name);
+        is_held && written == Some(course.stored().max(position))
     }
 
     pub(in crate::run) fn has_exact(&self) -> bool {
@@ -177,8 +189,9 @@ impl Rules {
 
     /// Whether a rule that is still to fire will pause or isolate a leader for a limited time.
     pub(in crate::run) fn will_cut_a_leader_off(&self, model: &Model) -> bool {
-        self.armed.iter().filter(|armed| self.has_turn_left(model, armed)).any(|armed| {
-            let properties = armed.rule.fault.properties();
+        let to_come = self.armed.iter().filter(|armed| self.has_turn_left(model, armed));
+        to_come.flat_map(|armed| armed.rule.faults()).any(|fault| {
+            let properties = fault.properties();
             let is_leader = |target: &&Target| matches!(target, Target::Leader(_) | Target::It);
             matches!(properties.outage, Outage::Unreachable(Some(_))) && properties.targets.iter().any(is_leader)
         })
@@ -211,7 +224,7 @@ impl Rules {
         let rule = &self.armed[order].rule;
         let cause = journal.cause(model, id, order, rule);
         let rest = position..model.fills.get(id).course.end_of_round_after(position).unwrap_or(position);
-        self.pending.begin(id, &rule.name, rule.at_once, (at, cause.delay), rest);
+        self.pending.begin(id, rule, (at, cause.delay), rest);
         model.fills.interrupt(at, id, cause, position);
         self.turns.taken.push((order, id));
     }
@@ -293,14 +306,18 @@ impl Hub {
         }
     }
 
-    /// The time for which pages have been held so far. It counts against no timeout of a step.
+    /// The time for which pages have been held so far, and that of scripts in fills. It counts against no timeout of a step.
     pub(in crate::run) fn held_time(&self) -> Duration {
-        self.state().rules.pending.held.total
+        let pending = &mut self.state().rules.pending;
+        pending.count_scripts(now());
+        pending.held.total
     }
 
     /// The part of that time in which only the hold kept a fill from making progress. It does not count against the budget.
     pub(in crate::run) fn delayed_time(&self) -> Duration {
-        self.state().rules.pending.delayed.total
+        let pending = &mut self.state().rules.pending;
+        pending.count_scripts(now());
+        pending.delayed.total
     }
 }
 

@@ -1,6 +1,6 @@
 //! Rules and waits: they count events, and a rule fires when its count is reached.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,32 +13,57 @@ use super::turns::Turns;
 use super::{Hub, State};
 use crate::facts::Model;
 use crate::net::Frame;
+use crate::outcome::cause::Failed;
 use crate::plan::Plan;
 use crate::record::fills::extent;
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Seen;
 use crate::scenario::fault::Fault;
+use crate::scenario::order::hold::blocked_steps;
+use crate::scenario::rule_steps::lone_fault;
+use crate::scenario::steps::fault_of;
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Each, Rule};
+use crate::scenario::{Each, Rule, Step};
 use crate::text::counted;
 
-/// A rule that has fired, with the fault to inject.
+/// A rule that has fired, with the steps to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Firing {
     /// Which rule, for reports.
     pub rule: String,
     /// The delay before the injection.
     pub after: Duration,
-    /// Inject before the code that caused the event continues.
+    /// Inject the first step before the code that caused the event continues.
     pub at_once: bool,
-    /// The fault to inject.
-    pub fault: Fault,
+    pub steps: Vec<Step>,
+    /// A hook has injected the first step.
+    pub has_begun: bool,
+    /// It is a `progress` rule.
+    pub holds_a_fill: bool,
+    /// The last step waits for something that the hold would keep from happening.
+    pub ends_with_a_wait: bool,
+    /// Its fill is held at the row that batches of the full size give.
+    pub is_at_written_row: bool,
     /// What `it` stands for.
     pub it: It,
     /// The node or region for which the rule counted the event.
     pub by: It,
     /// The region's state at the event. Other faults may change it before this one is injected.
     pub seen: Option<String>,
+}
+
+impl Firing {
+    pub(crate) fn lone_fault(&self) -> Option<&Fault> {
+        lone_fault(&self.steps)
+    }
+
+    pub(crate) fn is_script(&self) -> bool {
+        self.lone_fault().is_none()
+    }
+
+    pub(crate) fn first_fault(&self) -> Option<&Fault> {
+        self.steps.first().and_then(fault_of)
+    }
 }
 
 /// What the event of a rule was about.
@@ -65,16 +90,57 @@ pub(in crate::run) struct Rules {
     pub(super) aim: Aim,
     pub(super) turns: Turns,
     pub(in crate::run) pending: Pendings,
+    /// The failed steps and statements of rules that the run has not seen yet.
+    failures: VecDeque<Failed>,
 }
 
 impl Rules {
     pub(super) fn new(plan: &Plan) -> Rules {
-        let armed = plan.rules.iter().map(|rule| Armed { rule: rule.clone(), met: BTreeMap::new(), struck: 0 });
+        let blocked = blocked_steps(&plan.steps, &Vec::from_iter(&plan.rules));
+        let armed = plan.rules.iter().enumerate().map(|(index, rule)| Armed {
+            rule: rule.clone(),
+            met: BTreeMap::new(),
+            struck: 0,
+            tasks: 0,
+            ends_with_a_wait: blocked.iter().any(|step| step.rule == index && step.refusal.is_none()),
+        });
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
         let names = plan.workloads.iter().map(|workload| workload.name.clone());
         let held = names.filter(|name| plan.rules.iter().any(|rule| rule.starts(name)));
         let (aim, turns, pending) = (Aim::new(plan), Turns::new(plan), Pendings::new(plan));
-        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim, turns, pending }
+        let failures = VecDeque::new();
+        Rules { armed: armed.collect(), waits: waits.collect(), held: held.collect(), aim, turns, pending, failures }
+    }
+
+    /// The rule has started a task that is part of its effect. A firing is one such task.
+    pub(in crate::run) fn begin_work(&mut self, rule: &str) {
+        self.named(rule).tasks += 1;
+    }
+
+    pub(in crate::run) fn end_work(&mut self, rule: &str) {
+        self.named(rule).tasks -= 1;
+    }
+
+    pub(in crate::run) fn has_open_script(&self) -> bool {
+        self.armed.iter().any(|armed| armed.rule.is_script() && armed.tasks > 0)
+    }
+
+    /// Whether a firing of the rule has taken effect. For a `progress` rule, [`super::pending`] says what that takes.
+    pub(in crate::run) fn has_taken_effect(&self, rule: &str) -> bool {
+        let pending = self.pending.all().iter().filter(|one| one.rule == rule && one.is_to_take_effect()).count();
+        self.armed.iter().any(|armed| armed.rule.name == rule && armed.struck > armed.tasks.max(pending as u64))
+    }
+
+    pub(in crate::run) fn script_of(&self, rule: &str) -> &[Step] {
+        self.armed.iter().find(|armed| armed.rule.name == rule).map_or(&[], |armed| armed.rule.script())
+    }
+
+    pub(in crate::run) fn take_failure(&mut self) -> Option<Failed> {
+        self.failures.pop_front()
+    }
+
+    fn named(&mut self, rule: &str) -> &mut Armed {
+        self.armed.iter_mut().find(|armed| armed.rule.name == rule).expect("the rule has fired")
     }
 
     pub(super) fn step(&mut self, model: &Model, node: NodeId, seen: &Seen) -> Vec<Firing> {
@@ -138,9 +204,18 @@ pub(super) struct Armed {
     pub(super) rule: Rule,
     met: BTreeMap<It, u64>,
     struck: u64,
+    /// The tasks of its firings that have not ended.
+    tasks: u64,
+    ends_with_a_wait: bool,
 }
 
 impl Hub {
+    /// A step or a statement of a rule has failed.
+    pub(in crate::run) fn fail_rule(&self, failed: Failed) {
+        self.state().rules.failures.push_back(failed);
+        self.0.pulse.send_modify(|count| *count += 1);
+    }
+
     /// Lets the workload run. It runs once, however often rules start it.
     pub(in crate::run) fn start_workload(&self, name: &str) {
         self.state().rules.held.remove(name);
@@ -256,8 +331,19 @@ impl Armed {
             return None;
         }
         self.struck += 1;
-        let after = self.rule.after.map_or(Duration::ZERO, |after| after.duration());
-        let Rule { name, at_once, fault, .. } = &self.rule;
-        Some(Firing { rule: name.clone(), after, at_once: *at_once, fault: fault.clone(), it, by, seen: None })
+        self.tasks += 1;
+        Some(Firing {
+            rule: self.rule.name.clone(),
+            after: self.rule.after.map_or(Duration::ZERO, |after| after.duration()),
+            at_once: self.rule.at_once,
+            steps: self.rule.steps.clone(),
+            has_begun: false,
+            holds_a_fill: matches!(self.rule.on, Trigger::Fill(_)),
+            ends_with_a_wait: self.ends_with_a_wait,
+            is_at_written_row: false,
+            it,
+            by,
+            seen: None,
+        })
     }
 }

@@ -53,8 +53,9 @@ impl Rules {
         }
 
         // A rule that takes a node away also waits for the return of an earlier victim.
-        let outage = self.armed[index].rule.fault.properties().outage;
-        let takes_a_node = matches!(outage, Outage::Down(_) | Outage::Interrupted | Outage::Unreachable(_));
+        let mut outages = self.armed[index].rule.faults().map(|fault| fault.properties().outage);
+        let takes_a_node =
+            outages.any(|it| matches!(it, Outage::Down(_) | Outage::Interrupted | Outage::Unreachable(_)));
         let is_ahead = |pending: &&Pending| if pending.awaits_only_returns() { takes_a_node } else { pending.id != id };
         if let Some(pending) = self.pending.all().iter().find(is_ahead) {
             return Some(Blocker { rule: pending.rule.clone(), phase: Phase::Pending });

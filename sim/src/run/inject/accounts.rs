@@ -6,7 +6,6 @@ use std::time::Duration;
 use super::{Injection, Injector, WAIT_FOR_IT};
 use crate::outcome::account::Skip;
 use crate::outcome::effect::{Effect, Unit};
-use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::plan::PlannedFault;
 use crate::run::exposure::{Payee, Spot, Window};
@@ -69,13 +68,12 @@ impl Account {
 
 impl Injector {
     /// Counts an injection on its account.
-    pub(super) fn open_account(&self, Injection { source, label, fault, .. }: &Injection, index: usize) {
+    pub(super) fn open_account(&self, Injection { label, fault, is_step, .. }: &Injection, index: usize) {
         let mut shared = self.shared();
         let account = shared.accounts.entry(label.to_string()).or_default();
         account.injections.push(index);
         if account.fault.is_empty() {
-            account.fault =
-                if matches!(source, Source::Step(_)) { label.clone() } else { format!("{label} ({fault})") };
+            account.fault = if *is_step { label.clone() } else { format!("{label} ({fault})") };
             account.meets = fault.properties().meets;
             account.needs = fault.properties().needs();
         }

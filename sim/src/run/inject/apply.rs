@@ -4,31 +4,23 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::types::NodeId;
+
 use super::accounts::Miss;
 use super::links::Cut;
 use super::wipes::Part;
 use super::{Injection, Injector};
 use crate::net::SimNet;
 use crate::oracle::stalls;
-use crate::outcome::account::{Demand, Kind};
-use crate::outcome::cause::Cause;
-use crate::outcome::effect::Unit;
-use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
-use crate::run::answers::changed;
 use crate::run::cluster::Still;
 use crate::run::exposure::Spot;
 use crate::run::hub::now;
-use crate::run::hub::pending::Awaited;
 use crate::run::kafka::{Credit, Kafka};
-use crate::run::steps::{Failed, PATIENCE, failed};
 use crate::scenario::fault::properties::Meets;
 use crate::scenario::fault::{Death, Fault, Side, Stay};
 use crate::scenario::period::Period;
-use crate::scenario::rule_sql;
 use crate::scenario::target::Target;
-use engine::frontend::Output;
-use engine::types::{NodeId, RegionId};
 
 impl Injector {
     /// Applies the fault. Returns whether it found a target.
@@ -149,48 +141,10 @@ impl Injector {
                 set
             }
             Fault::Sql(sql) => {
-                if let Some(workload) = rule_sql::started_workload(sql) {
-                    self.rule_awaits(&injection.source, it.region, Awaited::Write(workload.to_string()));
-                    self.hub.start_workload(workload);
-                    self.credit(label, 1);
-                    return true;
-                }
-                self.rule_awaits(&injection.source, it.region, Awaited::Answer);
-                let (injector, source, label) = (self.clone(), injection.source.clone(), label.to_string());
-                let statements = rule_sql::statements(sql);
-                let statement = madsim::task::spawn(async move {
-                    let sent = injector.send_statements(&source, it.region, &label, statements).await;
-                    injector.rule_has_got(&source, it.region, &Awaited::Answer);
-                    sent
-                });
-                self.shared().statements.push(statement);
+                self.start_sql(injection, sql);
                 true
             }
         }
-    }
-
-    /// Sends the statements in order. `region` is that of the rule's trigger.
-    async fn send_statements(
-        &self,
-        source: &Source,
-        region: Option<RegionId>,
-        label: &str,
-        statements: Vec<String>,
-    ) -> Result<(), Failed> {
-        for (number, sql) in (1..).zip(statements) {
-            // The fill must not wait for a statement that waits for the fill.
-            if self.may_wait_for_its_fill(source, region, &sql) {
-                self.rule_has_got(source, region, &Awaited::Answer);
-            }
-
-            let truncated = self.hub.state().relations().rows_to_truncate(&sql);
-            let output = self.clone().send_statement(source.clone(), label.to_string(), sql).await?;
-            if let (Some(rows), Source::Rule(rule)) = (changed(&output, truncated), source) {
-                let rule = Demand::new(Kind::Rule, rule);
-                self.hub.state().account.entry(&rule).effects.add_write(Unit::Writes, Some(number), rows);
-            }
-        }
-        Ok(())
     }
 
     fn disturb_kafka(
@@ -319,41 +273,6 @@ impl Injector {
             self.later(lasts.duration(), nodes.clone(), |injector, node| injector.cluster.clock(node).correct());
         }
         !nodes.is_empty()
-    }
-
-    pub(super) async fn send_statement(self, source: Source, label: String, sql: String) -> Result<Output, Failed> {
-        let named = sql;
-        let mut sql = self.hub.with_job_id(&named, PATIENCE).await;
-        let of_source = |failed| match &source {
-            Source::Rule(name) => Failed { cause: Cause::Rule(name.clone()), ..failed },
-            Source::Branch(_) => Failed { cause: Cause::Branch, ..failed },
-            Source::Step(_) | Source::Storm(_) => failed,
-        };
-        let before = crate::run::refusal::Before::now(&self.clients);
-        let answer = loop {
-            let answer = self.clients.execute(&label, &sql, PATIENCE).await;
-            match self.hub.with_later_job_id(&named, &sql, answer.as_ref().err()) {
-                Some(later) => sql = later,
-                None => break answer,
-            }
-        };
-        let wrong = |err| failed(&err, format!("{label}: {sql}: {err}"));
-        let refused = |err| before.failure(&self.clients, &sql, &err, format!("{label}: {sql}: {err}"));
-        let output = answer.map_err(refused).map_err(of_source)?;
-        if let Source::Rule(rule) = &source {
-            self.hub.state().journal.answered(rule, &sql, &output);
-        }
-        self.credit(&label, 1);
-        self.clients.learn().await.map_err(wrong).map_err(of_source).map(|()| output)
-    }
-
-    /// Waits for the answers to the statements that rules have sent so far.
-    pub(crate) async fn answered(&self) -> Result<(), Failed> {
-        let statements = std::mem::take(&mut self.shared().statements);
-        for statement in statements {
-            statement.await.expect("the task is never aborted, and a panic ends the run")?;
-        }
-        Ok(())
     }
 
     fn set_options(&self, changes: &BTreeMap<String, toml::Value>) -> bool {

@@ -15,8 +15,8 @@ use crate::facts::Input;
 use crate::facts::fills::resumes::Hit;
 use crate::facts::fills::{FillId, Subject};
 use crate::outcome::injected::Source;
+use crate::run::hub::State;
 use crate::run::hub::pending::{Awaited, Pending};
-use crate::run::hub::{Firing, State};
 use crate::scenario::fault::Fault;
 use crate::scenario::fault::properties::{Outage, Role};
 use crate::scenario::period::Period;
@@ -191,13 +191,8 @@ impl Injector {
         needed.is_empty() || needed.iter().any(is_own) || state.has_turn_in(is_needed)
     }
 
-    /// The rule's fault is injected, is muted, or has found no target.
-    pub(super) fn rule_is_injected(&self, fired: &Firing) {
-        self.rule_has_got(&Source::Rule(fired.rule.clone()), fired.it.region, &Awaited::Injection);
-    }
-
     /// Ends the wait of each rule that has taken effect. In the calm it ends the waits of all rules.
-    pub(super) fn settle_rules(&self) {
+    pub(in crate::run) fn settle_rules(&self) {
         if !self.hub.has_open_rules() {
             return;
         }
@@ -215,7 +210,7 @@ impl Injector {
 
     fn has_happened(&self, id: FillId, awaited: &Awaited) -> bool {
         match awaited {
-            Awaited::Injection | Awaited::Kill(_) | Awaited::Answer | Awaited::HandBack => false,
+            Awaited::Injection | Awaited::Kill(_) | Awaited::Steps | Awaited::Removal | Awaited::HandBack => false,
             Awaited::Leader { region, term, victim } => self.has_leader_again(id, *region, *term, *victim),
             Awaited::CatchUp => {
                 let regions = self.hub.state().model.fills.regions(id);

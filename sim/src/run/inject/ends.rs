@@ -77,7 +77,7 @@ impl Injector {
     }
 
     /// `wait_for_faults` waits until the result is dropped.
-    pub(super) fn delay_calm(&self) -> Arc<()> {
+    pub(in crate::run) fn delay_calm(&self) -> Arc<()> {
         self.shared().ends.tasks.clone()
     }
 

@@ -112,6 +112,7 @@ impl Injector {
     /// progress.
     fn account_for_hold(&self, page: &Page, since: Duration, is_delay: bool) {
         let mut state = self.hub.state();
+        state.rules.pending.count_scripts(now());
         state.rules.pending.held.add(since..now());
         if is_delay {
             state.rules.pending.delayed.add(since..now());

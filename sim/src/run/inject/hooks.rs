@@ -16,7 +16,7 @@ use super::awaited::may_settle_at;
 use super::held_pages::HeldPage;
 use super::images::DiskCopy;
 use super::reads::Probe;
-use super::{History, Injection, Injector, Reach, rule_label};
+use super::{History, Injection, Injector, Reach};
 use crate::disk::{Class, Fate, Moment, Op, Site};
 use crate::facts::Input;
 use crate::net::{Frame, FrameFate};
@@ -39,6 +39,8 @@ pub(crate) struct Listener {
 /// Work that a hook leaves to the injector's task.
 pub(super) enum Deferred {
     Kill(Doomed),
+    /// A hook has injected the rule's first step, and its kills are complete.
+    Continue(Box<Firing>),
     Inject(Box<Injection>),
     Check(Box<DiskCopy>),
     Probe(NodeId, Probe),
@@ -62,7 +64,8 @@ pub(super) struct Doomed {
 
 enum Killer {
     Aims(Vec<Aim>),
-    Rule(Box<Firing>),
+    /// With the label of its first step.
+    Rule(Box<Firing>, String),
     /// With the branch's label.
     Branch(String),
 }
@@ -175,6 +178,7 @@ impl Injector {
                     self.hub.state().rules.pending.fulfil_all(&Awaited::Kill(node));
                     self.settle_rules();
                 }
+                Deferred::Continue(fired) => self.continue_rule(*fired),
                 Deferred::Hold(page) => drop(madsim::task::spawn(self.clone().keep_page(page))),
                 Deferred::LateBatches(at) => drop(madsim::task::spawn(self.clone().deliver_late_batches(at))),
                 Deferred::Check(copy) => drop(madsim::task::spawn(self.clone().check_copy(*copy))),
@@ -195,8 +199,7 @@ impl Injector {
         }
         match &by {
             Killer::Aims(aims) => aims.iter().for_each(|aim| self.working_on(aim.injection).credit(&aim.label, 1)),
-            Killer::Rule(fired) => self.credit(&rule_label(&fired.rule), 1),
-            Killer::Branch(label) => self.credit(label, 1),
+            Killer::Rule(_, label) | Killer::Branch(label) => self.credit(label, 1),
         }
         self.kill(node, power).await;
         self.keep_down(node, restart_after.is_none());
@@ -210,9 +213,12 @@ impl Injector {
         match by {
             Killer::Aims(_) if self.shared().calm => {}
             Killer::Aims(aims) => aims.into_iter().for_each(|aim| self.aim(node, Aim { met: aim.nth - 1, ..aim })),
-            Killer::Rule(fired) => {
+            Killer::Rule(fired, _) => {
                 self.record(|record| record.hit &= record.victims.len() > 1);
-                self.hub.state().take_back(&fired);
+                // A script goes on, because its victim is dead as it expects.
+                if !fired.is_script() {
+                    self.hub.state().take_back(&fired);
+                }
             }
             Killer::Branch(_) => {}
         }
@@ -296,18 +302,28 @@ impl Injector {
         }
     }
 
-    /// Injects a rule's crash or power loss at once and returns the victims. Any other fault goes to the rules' task.
+    /// Injects a rule's first step at once if it is a crash or a power loss, and returns the victims. All other steps go
+    /// to the rules' task.
     fn fire(&self, fired: Firing) -> Vec<NodeId> {
-        let (Fault::PowerLoss(death) | Fault::Crash(death), true) = (&fired.fault, fired.after.is_zero()) else {
+        let first = fired.first_fault().filter(|_| fired.after.is_zero());
+        let Some(fault @ (Fault::PowerLoss(death) | Fault::Crash(death))) = first else {
             self.hub.enqueue(fired);
             return Vec::new();
         };
-        let killer = || Killer::Rule(Box::new(fired.clone()));
-        let nodes = self.inject_death(&Injection::of_rule(&fired), death, killer);
+        let injection = Injection::of_rule(&fired, fired.steps[0].id(), fault);
+        let killer = || Killer::Rule(Box::new(fired.clone()), injection.label.clone());
+        let nodes = self.inject_death(&injection, death, killer);
         match &nodes {
-            None => {}
-            Some(nodes) if nodes.is_empty() => self.hub.state().take_back(&fired),
-            Some(_) => self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen.clone()),
+            None => self.continue_rule(fired.clone()),
+            Some(nodes) if nodes.is_empty() => {
+                let mut state = self.hub.state();
+                state.take_back(&fired);
+                state.rules.end_work(&fired.rule);
+            }
+            Some(_) => {
+                self.tell_lone_fault(&fired);
+                self.defer(Deferred::Continue(Box::new(fired.clone())));
+            }
         }
 
         // The rule stays pending until its kills are complete. Do not settle the rules here, because the other rules
@@ -320,9 +336,18 @@ impl Injector {
         nodes
     }
 
+    /// Hands the steps after the first one to the rules' task.
+    fn continue_rule(&self, fired: Firing) {
+        if fired.is_script() {
+            self.hub.enqueue(Firing { has_begun: true, ..fired });
+        } else {
+            self.hub.state().rules.end_work(&fired.rule);
+        }
+    }
+
     /// As [`Injector::fire`]. The victims neither write nor send anything from this moment on.
     fn fire_and_halt(&self, fired: Firing) {
-        let power = fired.fault.properties().cuts_power();
+        let power = fired.first_fault().is_some_and(|fault| fault.properties().cuts_power());
         self.fire(fired).into_iter().for_each(|node| self.cluster.halt(node, power));
     }
 

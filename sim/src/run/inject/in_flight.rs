@@ -6,6 +6,9 @@
 //! A batch is intercepted only if the fault ends the feeder's attempt, or kills or cuts off a leader of the view. It can
 //! arrive late only in the first case, because only a new attempt sends a fence. An isolated or paused leader may still
 //! send the unsent batches after the fault, without effect.
+//!
+//! Of a script, only a first step that ends the attempt gets lost or late batches. A sender that lives on would time out
+//! during the script, and send its batches again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use super::hooks::Deferred;
 use crate::facts::fills::resumes::Impact;
 use crate::facts::fills::{FillId, Intercepted, Subject};
 use crate::net::tap;
-use crate::record::fills::{hits_view, impact};
+use crate::record::fills::{first_impact, hits_view};
 use crate::run::hub::State;
 use crate::run::hub::pending::Awaited;
 use crate::run::hub::progress::Page;
@@ -74,8 +77,9 @@ impl Injector {
         let Some((own, wanted)) = state.next_rule(id, rule) else { return false };
 
         // The fault must remove the sender or the receiver at its injection, or replace the sender.
-        let ends_attempt = impact(&state.model, id, own) != Impact::Uncertain;
-        let is_abrupt = matches!(own.fault.properties().outage, Outage::Down(_) | Outage::Unreachable(_));
+        let ends_attempt = first_impact(&state.model, id, own) != Impact::Uncertain;
+        let outage = own.lone_fault().map(|fault| fault.properties().outage);
+        let is_abrupt = matches!(outage, Some(Outage::Down(_) | Outage::Unreachable(_)));
         if !(ends_attempt || is_abrupt && hits_view(&state.model, id, own)) {
             return false;
         }

@@ -5,7 +5,6 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::{Injection, Injector};
-use crate::outcome::injected::Source;
 use crate::run::hub::pending::Awaited;
 use crate::scenario::target::Target;
 
@@ -17,7 +16,7 @@ impl Injector {
         let nodes = self.nodes(&injection.name, target, injection.it);
         let added = nodes.into_iter().filter(|node| self.cluster.add(*node)).count();
         self.credit(&injection.label, added as u64);
-        if matches!(injection.source, Source::Step(_)) {
+        if injection.is_step {
             self.until_joined().await;
         }
         added > 0
@@ -30,7 +29,7 @@ impl Injector {
         let (injector, source, label) = (self.clone(), injection.source.clone(), injection.label.clone());
         let (running, ended) = oneshot::channel::<()>();
         let region = injection.it.region;
-        self.rule_awaits(&source, region, Awaited::Answer);
+        self.rule_awaits(&source, region, Awaited::Removal);
         self.shared().statements.push(madsim::task::spawn(async move {
             let _running = running;
             // The replicas may need a node that another rule adds at this moment.
@@ -40,10 +39,10 @@ impl Injector {
                 let sql = format!("ADMIN REMOVE NODE {}", node.0);
                 injector.clone().send_statement(source.clone(), label.clone(), sql).await?;
             }
-            injector.rule_has_got(&source, region, &Awaited::Answer);
+            injector.rule_has_got(&source, region, &Awaited::Removal);
             Ok(())
         }));
-        if matches!(injection.source, Source::Step(_)) {
+        if injection.is_step {
             let _ = ended.await;
         }
         has_target

@@ -2,12 +2,12 @@
 //!
 //! | module | job |
 //! |---|---|
-//! | `schedule`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
+//! | `schedule`, `firings`, `hooks` | when a fault is injected: by a step, a rule or a storm, or at an exact point |
 //! | `awaited`, `held_pages` | when a `progress` rule has taken effect, and how its fill waits for that |
 //! | `images` | power losses of copies of a disk, which the cluster does not notice |
 //! | `reads` | reads of a new leader, of the old one, and of an index that has just been filled |
 //! | `targets`, `roles` | which nodes it hits, and which can play a role now |
-//! | `apply` | what each kind does, with `processes`, `stops`, `transfers`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
+//! | `apply` | what each kind does, with `processes`, `statements`, `stops`, `transfers`, `links`, `disks`, `holds`, `members`, `wear` and `wipes` |
 //! | `conditions` | which faults are in effect, for the check of progress |
 //! | `accounts`, `ends`, `fills`, `history`, `pairs` | what it did, for the report |
 
@@ -20,6 +20,7 @@ mod disks;
 mod endings;
 mod ends;
 mod fills;
+mod firings;
 mod held_pages;
 mod history;
 mod holds;
@@ -36,6 +37,7 @@ mod processes;
 mod reads;
 mod roles;
 mod schedule;
+mod statements;
 mod stops;
 mod targets;
 mod transfers;
@@ -122,7 +124,7 @@ struct Shared {
     wiping: BTreeSet<NodeId>,
     /// The node, the path and the offset of each flipped bit that the calm restores.
     corrupted_small_files: Vec<(NodeId, String, u64)>,
-    /// The statements that rules have sent.
+    /// The statements that rules and branches have sent.
     statements: Vec<JoinHandle<Result<(), Failed>>>,
     /// No fault is injected any more.
     calm: bool,
@@ -146,6 +148,8 @@ struct Injection {
     reach: Reach,
     fault: Fault,
     it: It,
+    /// It is one of a list of steps, and not a lone fault.
+    is_step: bool,
 }
 
 /// The result of an injection.
@@ -156,22 +160,38 @@ enum Injected {
     Muted,
 }
 
-/// The name of the account of a rule's faults.
+impl Injected {
+    /// The line for the story.
+    fn words(self, fault: &Fault) -> String {
+        match self {
+            Injected::Hit => fault.to_string(),
+            Injected::NoTarget => format!("{fault}: no target"),
+            Injected::Muted => format!("{fault}: muted"),
+        }
+    }
+}
+
+/// The name of a rule's client, and of the account of its lone fault.
 pub(crate) fn rule_label(rule: &str) -> String {
     format!("the rule \"{rule}\"")
 }
 
 impl Injection {
     fn new(source: Source, name: &str, label: String, fault: &Fault, it: It) -> Injection {
-        Injection { source, name: name.to_string(), label, reach: Reach::Everything, fault: fault.clone(), it }
+        let (name, reach, fault) = (name.to_string(), Reach::Everything, fault.clone());
+        Injection { source, name, label, reach, fault, it, is_step: false }
     }
 
     fn of_step(line: u32, fault: &Fault) -> Injection {
-        Injection::new(Source::Step(line), "step", step_label(line, fault), fault, It::default())
+        let label = step_label(line, fault);
+        Injection { is_step: true, ..Injection::new(Source::Step(line), "step", label, fault, It::default()) }
     }
 
-    fn of_rule(fired: &Firing) -> Injection {
-        Injection::new(Source::Rule(fired.rule.clone()), &fired.rule, rule_label(&fired.rule), &fired.fault, fired.it)
+    /// The fault of the rule's step on `line`.
+    fn of_rule(fired: &Firing, line: u32, fault: &Fault) -> Injection {
+        let (source, is_step) = (Source::Rule(fired.rule.clone()), fired.is_script());
+        let label = if is_step { step_label(line, fault) } else { rule_label(&fired.rule) };
+        Injection { is_step, ..Injection::new(source, &fired.rule, label, fault, fired.it) }
     }
 
     fn of_storm(planned: &PlannedFault) -> Injection {

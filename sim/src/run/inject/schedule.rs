@@ -1,70 +1,20 @@
-//! Injects the faults of steps, rules and storms when they are due.
+//! Injects the faults of steps and storms when they are due.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use engine::types::NodeId;
-use tokio::sync::mpsc;
 
 use super::{Injected, Injection, Injector};
 use crate::plan::PlannedFault;
-use crate::run::hub::pending::Pending;
-use crate::run::hub::{Firing, now};
+use crate::run::hub::now;
 use crate::scenario::fault::Fault;
 use crate::scenario::target::{Regions, Target};
-
-const TURN_POLL: Duration = Duration::from_millis(2);
 
 impl Injector {
     /// Injects the fault of the step on `line`. Returns the line for the story.
     pub(crate) async fn inject_step(&self, line: u32, fault: &Fault) -> String {
-        match self.inject(&Injection::of_step(line, fault)).await {
-            Injected::Hit => fault.to_string(),
-            Injected::NoTarget => format!("{fault}: no target"),
-            Injected::Muted => format!("{fault}: muted"),
-        }
-    }
-
-    /// Injects the fault of each rule that fires, in a task of its own.
-    pub(crate) async fn serve_rules(self, mut fired: mpsc::UnboundedReceiver<Firing>) {
-        while let Some(fired) = fired.recv().await {
-            madsim::task::spawn(self.clone().inject_fired(fired));
-        }
-    }
-
-    async fn inject_fired(self, fired: Firing) {
-        let _pending = self.delay_calm();
-        self.until_its_turn(&fired).await;
-        if !fired.after.is_zero() {
-            madsim::time::sleep(fired.after).await;
-        }
-
-        let injection = Injection::of_rule(&fired);
-        if self.inject(&injection).await == Injected::Hit {
-            if fired.fault.is_a_death() && !self.has_killed(&injection.label) {
-                self.history.take_back_hit(&injection.source);
-                self.hub.state().take_back(&fired);
-            } else {
-                self.hub.state().story.fault(&fired.rule, fired.fault.to_string(), fired.seen.clone());
-            }
-        }
-        self.rule_is_injected(&fired);
-    }
-
-    /// Keeps the order of the rules that have fired where their fill cannot be held: at its end, or on real processes.
-    async fn until_its_turn(&self, fired: &Firing) {
-        let is_own = |pending: &Pending| pending.rule == fired.rule && Some(pending.id.source) == fired.it.region;
-        while self.hub.state().rules.pending.queued().any(is_own) {
-            madsim::time::sleep(TURN_POLL).await;
-            self.settle_rules();
-        }
-    }
-
-    /// Waits until each rule that has fired has had its turn.
-    pub(in crate::run) async fn until_rules_had_their_turns(&self) {
-        while self.hub.state().rules.pending.queued().next().is_some() {
-            madsim::time::sleep(10 * TURN_POLL).await;
-        }
+        self.inject(&Injection::of_step(line, fault)).await.words(fault)
     }
 
     /// Spawns a task for each fault of a storm. One task for each rule holds back the faults that wait for that rule.

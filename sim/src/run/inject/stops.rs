@@ -43,26 +43,26 @@ const CLEAN: &[&str] = &["stop", "rolling_restart", "sql", "option"];
 impl Injector {
     /// Stops the nodes together. Returns when they have exited, and with `restart_after` when they start again.
     ///
-    /// The stop of a `progress` rule returns at the exit, so that its fill can end beside the stopped nodes.
+    /// The lone stop of a `progress` rule returns at the exit, so that its fill can end beside the stopped nodes.
     pub(super) async fn stop_nodes(&self, injection: &Injection, death: &Death) -> bool {
         let nodes = self.nodes(&injection.name, &death.target, injection.it);
         let after = death.restart_after;
-        let Some(awaited) = self.consequences_of_stop(injection, &nodes, after) else {
+        let awaited = self.consequences_of_stop(injection, &nodes, after);
+        if injection.is_step || awaited.is_none() {
             join_all(nodes.iter().map(|node| self.stop_and_start(injection, *node, after))).await;
-            return !nodes.is_empty();
-        };
-
-        let stop = |node: NodeId| async move {
-            self.stop_node(injection, node, after.is_none()).await;
-            if let Some(after) = after {
-                self.later(after.duration(), vec![node], Injector::bring_back);
-            }
-        };
-        join_all(nodes.iter().copied().map(stop)).await;
-        if !nodes.is_empty() {
+        } else if !nodes.is_empty() {
+            let stop = |node: NodeId| async move {
+                self.stop_node(injection, node, after.is_none()).await;
+                if let Some(after) = after {
+                    self.later(after.duration(), vec![node], Injector::bring_back);
+                }
+            };
+            join_all(nodes.iter().copied().map(stop)).await;
             self.follow_end(injection);
         }
-        awaited.into_iter().for_each(|awaited| self.rule_awaits(&injection.source, injection.it.region, awaited));
+        for awaited in awaited.into_iter().flatten() {
+            self.rule_awaits(&injection.source, injection.it.region, awaited);
+        }
         !nodes.is_empty()
     }
 

@@ -19,7 +19,6 @@ use engine::types::{NodeId, RegionId, ReplicaId};
 use super::accounts::Miss;
 use super::roles::Seek;
 use super::{Injection, Injector};
-use crate::outcome::injected::Source;
 use crate::outcome::report::Effect as Did;
 use crate::run::hub::now;
 use crate::run::hub::pending::Awaited;
@@ -116,7 +115,7 @@ impl Injector {
         regions: &Regions,
         to: Option<&Target>,
     ) -> Result<Handover, Hindrance> {
-        let Injection { name, it, source, .. } = injection;
+        let Injection { name, it, is_step, .. } = injection;
         let named = self.hub.state().regions_in_rule(regions, *it);
         if named.is_empty() {
             return Err(Hindrance::Lasting(format!("there was no region {regions}")));
@@ -138,7 +137,7 @@ impl Injector {
         // A step does not wait for the result of its transfer, so the next one does.
         let asked_at = self.shared().transfers.get(&region).filter(|(from, _)| *from == leader).map(|(_, at)| *at);
         let is_leaving = asked_at.is_some_and(|at| now() < at + self.election_timeout());
-        if is_leaving && self.needs_able_nodes(to) && matches!(source, Source::Step(_)) {
+        if is_leaving && self.needs_able_nodes(to) && *is_step {
             return Err(Hindrance::Passing(format!("{leader} was handing over already")));
         }
 

@@ -19,7 +19,7 @@ use crate::run::steps::Failed;
 use crate::scenario::condition::Condition;
 use crate::scenario::environment::Hardship;
 use crate::scenario::happened::Claim;
-use crate::scenario::steps::{all_steps, fault_of};
+use crate::scenario::steps::fault_of;
 use crate::scenario::trigger::Trigger;
 
 /// The faults that take data away and leave no damaged file.
@@ -209,7 +209,7 @@ fn settle_claims(plan: &Plan, parts: &Parts, state: &mut State, report: Report) 
 /// Each rule must have fired in time, and each fault must have had an effect.
 fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(String, String)>) {
     // The injector counts effects by label.
-    let mut labels = Vec::new();
+    let (mut labels, mut fired_rules) = (Vec::new(), Vec::new());
     for rule in &plan.rules {
         let (demand, fired) = (Demand::new(Kind::Rule, &rule.name), state.struck(&rule.name));
         let entry = state.account.entry(&demand);
@@ -218,22 +218,22 @@ fn settle_faults(plan: &Plan, parts: &Parts, state: &mut State, too_late: Vec<(S
             entry
                 .effects
                 .add(Effect::new(Unit::Firings, fired).of(rule.times.max(fired)).or_else("add work, or lower `times`"));
-            labels.push((rule_label(&rule.name), demand));
+            fired_rules.push(rule_label(&rule.name));
+            labels.extend(rule.lone_fault().map(|_| (rule_label(&rule.name), demand)));
         }
     }
-    let fired: Vec<String> = labels.iter().map(|(label, _)| label.clone()).collect();
     for fault in &plan.faults {
         let demand = Demand::new(Kind::Fault, fault.storm());
         state.account.entry(&demand).checked = 1;
         labels.push((fault.label().to_string(), demand));
     }
-    for step in all_steps(&plan.steps) {
+    for step in plan.listed_steps() {
         let Some(fault) = fault_of(step) else { continue };
         labels.extend(step.demand().map(|demand| (step_label(step.id(), fault), demand)));
     }
 
     // The numbers and the ends of a storm's faults are drawn, and not written.
-    let idle = parts.injector.idle(&plan.faults, &fired);
+    let idle = parts.injector.idle(&plan.faults, &fired_rules);
     let drawn = plan.storm_kinds();
     for (label, demand) in BTreeSet::from_iter(labels.iter().filter(|(label, _)| !drawn.contains(label.as_str()))) {
         let entry = state.account.entry(demand);

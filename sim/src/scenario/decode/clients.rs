@@ -85,7 +85,7 @@ impl Decoder<'_> {
         self.build(raw, with(fields, "kind", kind))
     }
 
-    pub(super) fn clients(&mut self, clients: &[Node], steps: &[Step], workloads: &[Workload]) {
+    pub(super) fn clients(&mut self, clients: &[Node], steps: &[&Step], workloads: &[Workload]) {
         use WorkloadKind::{Ddl, Metrics, Nexmark, Produce};
         // A step or a workload with a mistake is missing, and so is its client.
         let names = self.source.is_right().then(|| names(steps, workloads));

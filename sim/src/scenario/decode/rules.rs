@@ -5,19 +5,23 @@ use toml::Value;
 use super::{Decoder, Node};
 use crate::scenario::condition::Condition;
 use crate::scenario::durable::Durable;
-use crate::scenario::fault::{Fault, verb_names};
+use crate::scenario::fault::Fault;
 use crate::scenario::period::Period;
+use crate::scenario::steps::fault_of;
 use crate::scenario::target::Target;
 use crate::scenario::trigger::{Sending, Trigger};
-use crate::scenario::{Action, DrawnRule, Each, Rule};
+use crate::scenario::{DrawnRule, Each, Rule};
 
 impl Decoder<'_> {
-    pub(super) fn rule(&mut self, raw: &Node, number: usize) -> Option<DrawnRule> {
+    pub(super) fn rule_name(&mut self, raw: &Node, number: usize) -> String {
         let name = raw.get("name").unwrap_or_else(|| format!("rule {number}"));
         if !self.rule_names.insert(name.clone()) {
             self.source.wrong(raw.span(), format!("there is a rule \"{name}\" already"));
         }
+        name
+    }
 
+    pub(super) fn rule(&mut self, raw: &Node, name: String) -> Option<DrawnRule> {
         let trigger = self.trigger(raw);
         let each = raw.get("each");
         if let Some(Each::RegionOf(table)) = &each {
@@ -28,41 +32,24 @@ impl Decoder<'_> {
         }
         let range = self.nth(raw);
 
-        let fault = self.rule_fault(raw)?;
+        let steps = self.rule_steps(raw, &name)?;
         let after: Option<Period> = raw.get("after");
-        let is_immediate = fault.is_a_death() && after.is_none();
-        if raw.get("at_once")? && !is_immediate {
+        let at_once: bool = raw.get("at_once")?;
+        if at_once && !(steps.first().and_then(fault_of).is_some_and(Fault::is_a_death) && after.is_none()) {
             let message = "expected `at_once` with power_loss or crash and without `after`: other faults cannot take \
                 effect within the event";
             self.source.wrong(raw.at("at_once"), message);
         }
-        // A node that dies at a place in a fill must not send the next batch.
-        let at_once = is_immediate && (raw.get("at_once")? || raw.has("fill"));
         let race: bool = raw.get("race")?;
         if race && !raw.has("fill") {
             self.source.wrong(raw.at("race"), "expected `race` only beside `progress`: other rules hold no fill");
         }
-        let (nth, nth_most) = range?;
-        let line = self.source.line(raw.span().start);
-        let rule = Rule { name, line, on: trigger?, nth, times: raw.get("times")?, after, at_once, race, each, fault };
-        Some(DrawnRule { rule, nth_most })
-    }
 
-    fn rule_fault(&mut self, rule: &Node) -> Option<Fault> {
-        let Some(step) = rule.child("do") else {
-            return self.refuse(rule.span(), "expected `do = { .. }`: the fault or statement that the rule triggers");
-        };
-        self.in_rule = true;
-        let action = self.action(step);
-        self.in_rule = false;
-        match action? {
-            Action::Fault(fault) => Some(fault),
-            Action::Sql(statement) => Some(Fault::Sql(statement.sql)),
-            _ => {
-                let verbs = verb_names().join(", ");
-                self.refuse(step.span(), format!("expected `sql` or a fault ({verbs}): a rule cannot have other steps"))
-            }
-        }
+        let (nth, nth_most) = range?;
+        let (line, times) = (self.source.line(raw.span().start), raw.get("times")?);
+        let mut rule = Rule { name, line, on: trigger?, nth, times, after, at_once, race, each, steps: Vec::new() };
+        rule.edit_steps(|own| *own = steps);
+        Some(DrawnRule { rule, nth_most })
     }
 
     /// `3`, or a range like `[3, 20]`.

@@ -174,7 +174,7 @@ impl Decoder<'_> {
     }
 }
 
-fn is_file(text: &str) -> bool {
+pub(super) fn is_file(text: &str) -> bool {
     text.to_lowercase().ends_with(".sql") && !text.contains(['\n', ';']) && parse(text).is_none()
 }
 

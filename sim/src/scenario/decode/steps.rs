@@ -1,5 +1,8 @@
 //! Steps: their verbs, statements and waits.
 
+use std::ops::Range;
+
+use super::scripts::START_ALONE;
 use super::{Decoder, Node};
 use crate::scenario::answer::Answer;
 use crate::scenario::dry_run::Task;
@@ -14,18 +17,20 @@ const REPLAYED_TWICE_MAX: usize = 10_000;
 impl Decoder<'_> {
     /// The steps must join what they start, and nothing else. `hint` ends the error for a missing join.
     pub(super) fn steps(&mut self, raw: &[Node], hint: &str) -> Vec<Step> {
+        self.placed_steps(raw, hint).into_iter().map(|(_, step)| step).collect()
+    }
+
+    /// The same, each with the place of its item in `raw`.
+    pub(super) fn placed_steps(&mut self, raw: &[Node], hint: &str) -> Vec<(Range<usize>, Step)> {
         let before = std::mem::take(&mut self.started);
         let mut steps = Vec::new();
         for step in raw {
-            match step.child("sql").filter(|sql| self.is_many(step, sql)) {
-                Some(sql) => steps.extend(self.many_statements(step, sql).into_iter().flatten()),
-                None if step.has("counter") && step.has("repeat") => {
-                    steps.extend(self.counted_steps(step).into_iter().flatten())
-                }
-                None => {
-                    steps.extend(self.action(step).map(|action| Step::at(self.source.line(step.span().start), action)))
-                }
-            }
+            let decoded = match step.child("sql").filter(|sql| self.is_many(step, sql)) {
+                Some(sql) => self.many_statements(step, sql),
+                None if step.has("counter") && step.has("repeat") => self.counted_steps(step),
+                None => self.action(step).map(|action| vec![Step::at(self.source.line(step.span().start), action)]),
+            };
+            steps.extend(decoded.into_iter().flatten().map(|one| (step.span(), one)));
         }
         for (name, span) in std::mem::replace(&mut self.started, before) {
             self.source.wrong(span, format!("expected a later step `join = \"{name}\"`{hint}"));
@@ -42,7 +47,7 @@ impl Decoder<'_> {
         name.to_string()
     }
 
-    pub(super) fn action(&mut self, step: &Node) -> Option<Action> {
+    fn action(&mut self, step: &Node) -> Option<Action> {
         let verb = self.verb(step)?;
         if let Some(name) = step.child("start").filter(|_| verb.key.modifiers.contains(&"start"))
             && self.started.insert(name.text().to_string(), name.span()).is_some()
@@ -50,6 +55,9 @@ impl Decoder<'_> {
             self.source.wrong(name.span(), format!("\"{}\" is already running; join it first", name.text()));
         }
         match verb.key.name {
+            "sql" if self.in_rule && rule_sql::started_workload(verb.text()).is_some() => {
+                self.workload_start(step, verb).map(Action::Fault)
+            }
             "sql" => self.statement(step, verb).map(Action::Sql),
             "load" => self.load(step, verb).map(Action::Load),
             "produce" => self.produce(verb).map(Action::Produce),
@@ -85,10 +93,7 @@ impl Decoder<'_> {
         };
 
         for (word, at) in modifiers.iter().map(|modifier| (modifier.key.name, modifier.span())) {
-            if self.in_rule && verb.key.name == "sql" {
-                let why = "the statement is sent until it succeeds";
-                self.source.wrong(at, format!("`{word}` cannot be used with `sql` in a rule: {why}"));
-            } else if !verb.key.modifiers.contains(&word) {
+            if !verb.key.modifiers.contains(&word) {
                 let hint =
                     meant(word, verb.key.modifiers).map_or(String::new(), |it| format!("; did you mean `{it}`?"));
                 let verbs = verbs_with(step.key.keys(), word).join(", ");
@@ -102,12 +107,9 @@ impl Decoder<'_> {
         if sql.text().trim().is_empty() {
             self.source.wrong(sql.span(), "expected a statement");
         }
-        if self.in_rule {
-            self.rule_sql(sql);
-            return Some(Statement { sql: sql.text().to_string(), ..Statement::default() });
-        }
         if rule_sql::started_workload(sql.text()).is_some() {
-            return self.refuse(sql.span(), "START WORKLOAD can be used only in a rule");
+            let message = if self.in_rule { START_ALONE } else { "START WORKLOAD can be used only in a rule" };
+            return self.refuse(sql.span(), message);
         }
         let answers = self.answers(step);
         self.parse_sql(sql, &answers.iter().filter_map(|answer| answer.error.as_deref()).collect::<Vec<_>>());
@@ -129,22 +131,6 @@ impl Decoder<'_> {
         };
         self.tasks.push((sql.span(), Task::Sql(statement.clone())));
         Some(statement)
-    }
-
-    fn rule_sql(&mut self, sql: &Node) {
-        let statements = rule_sql::statements(sql.text());
-        for statement in &statements {
-            match rule_sql::started_workload(statement) {
-                Some(_) if statements.len() > 1 => {
-                    self.source.wrong(sql.span(), "START WORKLOAD needs a rule of its own")
-                }
-                Some(name) => self.names.workloads.push((sql.span(), name.to_string())),
-                None => {
-                    self.parse_part(sql, statement, &[]);
-                    self.tasks.push((sql.span(), Task::Anytime(statement.clone())));
-                }
-            }
-        }
     }
 
     fn join(&mut self, name: &Node) -> String {

@@ -42,6 +42,7 @@ pub(super) fn verbs() -> impl Iterator<Item = Key> {
     .flatten()
 }
 
+#[cfg(test)]
 pub(crate) fn verb_names() -> Vec<&'static str> {
     verbs().map(|verb| verb.name).collect()
 }

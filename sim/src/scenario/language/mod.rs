@@ -61,7 +61,7 @@ pub(super) static SCENARIO: LazyLock<Key> = LazyLock::new(|| {
             them on a replica that it passes over. A loss without a proof still fails.").or(false),
         cluster(),
         step::steps("step", "The steps, in order. Each has one action and waits for the step before it."),
-        list("on", "Rules. Each injects a fault or sends a statement when its trigger occurs.", rule()),
+        list("on", "Rules. Each injects a fault, sends statements or runs a script when its trigger occurs.", rule()),
         list("workload", "Clients that run concurrently with the steps.", workload()),
         list("storm", "Random faults, drawn by the seed.", storm()),
         expect(),
@@ -129,6 +129,8 @@ fn rule() -> Key {
     let axis = json!({ "type": "string", "pattern": "^\\$" });
     let range = list("", "", count("", 1, i64::MAX, "An end of the range.")).with("minItems", 2).with("maxItems", 2);
     let nth = json!({ "oneOf": [count("", 1, i64::MAX, "The number of the occurrence.").schema, range.schema, axis] });
+    let one_step = json!({ "$ref": "#/$defs/step" });
+    let script = json!({ "type": "array", "items": one_step, "minItems": 1 });
     let triggers = [&["event"][..], &["durable"], &["sending"], &["fill", "progress"]];
     table("", "", vec![
         text("name", "The rule's name, for reports and for `wait = { fired = .. }`."),
@@ -159,16 +161,16 @@ fn rule() -> Key {
             With `progress`, fires in the n-th fill of that name, such as that of a REFILL.").or(1),
         count("times", 1, MANY, "Fires at up to this many consecutive occurrences.").or(1),
         time("after", "Fires this long after the trigger."),
-        flag("at_once", "The node that the rule kills writes and sends nothing after the event.").or(false),
+        flag("at_once", "The node that the rule's first step kills writes and sends nothing after the event.").or(false),
         flag("race", "With `progress`: the batches beyond the rule's place race its fault, so the fill may resume at a \
             later row.").or(false),
         parsed("each", is::<Each>, "Counts and fires separately for each `node`, `region`, `region of TABLE` or \
             `replica`."),
-        key("do", Shape::Like(|| &step::STEP), json!({ "oneOf": [{ "$ref": "#/$defs/step" }, axis] }),
-            "The fault that the rule injects, or the `sql` that it sends until it succeeds. It is written like a step. \
-            Its `sql` may be several statements with semicolons between them, or `START WORKLOAD name`. The statements \
-            run in order. A rule that writes waits until every feeder region has begun round 1, so that round has the \
-            same rows at every seed.")
+        key("do", Shape::OneOrMore(Box::new(step::item())), json!({ "oneOf": [one_step, script, axis] }),
+            "A step, or a list of steps: a script. With `progress`, the fill stays at its row until the last step has \
+            taken effect. The steps are those of `step`, without `measure` and `ending`. `sql` may also be `START \
+            WORKLOAD name`. If `do` has only `sql`, its statements are sent until they succeed. A rule that writes \
+            waits until every feeder region has begun round 1, so that round has the same rows at every seed.")
             .marked_required(),
         target("node", "Only the triggers on this node count."),
     ]).open().with("required", ["do"]).with("oneOf", triggers.map(|keys| json!({ "required": keys })))

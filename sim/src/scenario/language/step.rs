@@ -40,7 +40,12 @@ pub(super) fn unknown(help: &str) -> Key {
 }
 
 pub(super) fn steps(name: &'static str, help: &str) -> Key {
-    list(name, help, key("", Shape::Like(|| &STEP), json!({ "$ref": "#/$defs/step" }), ""))
+    list(name, help, item())
+}
+
+/// One step of a list.
+pub(super) fn item() -> Key {
+    key("", Shape::Like(|| &STEP), json!({ "$ref": "#/$defs/step" }), "")
 }
 
 #[rustfmt::skip]
@@ -75,9 +80,10 @@ fn verbs() -> Vec<Key> {
             regions("converged", "All replicas of these regions have the same content."),
             target("up", "These nodes are running."),
             target("down", "These nodes are not running."),
-            parsed("event", is::<Condition>, "The engine has emitted this event since the last wait for it: EVENT [on \
-                nN] [with FIELD = VALUE [and FIELD >= NUMBER ..]]."),
-            text("fired", "The rule of this name has fired."),
+            parsed("event", is::<Condition>, "The engine has emitted this event since the last wait for it, or since \
+                the script began: EVENT [on nN] [with FIELD = VALUE [and FIELD >= NUMBER ..]]."),
+            text("fired", "The rule of this name has fired and taken effect. The timeout ends at the firing, unless \
+                the step is in a script that holds its fill."),
             time("within", "The timeout. Default: 60s.").implied("1m"),
         ]),
         text("measure", "Starts a phase of this name in the cost snapshot. It ends at the next one, or when all steps \

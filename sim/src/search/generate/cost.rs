@@ -83,12 +83,9 @@ impl Walk {
     /// Raises the first options, and those that steps and rules set.
     fn raise_everywhere(&mut self, limits: &[(&str, u64)], rows: u64) {
         raise(self.settings.first.iter_mut(), limits, rows);
-        let of_steps = self.steps.iter_mut().filter_map(|step| match step {
-            Action::Fault(fault) => Some(fault),
-            _ => None,
-        });
-        for fault in of_steps.chain(self.scenario.rules.iter_mut().map(|drawn| &mut drawn.rule.fault)) {
-            if let Fault::Option(options) = fault {
+        let of_rules = self.scenario.rules.iter_mut().flat_map(|drawn| &mut drawn.rule.steps);
+        for action in self.steps.iter_mut().chain(of_rules.map(|step| &mut step.action)) {
+            if let Action::Fault(Fault::Option(options)) = action {
                 raise(options.iter_mut(), limits, rows);
             }
         }

@@ -19,6 +19,7 @@
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
 //! | `view_indexes`, `sinks`, `cuts` | add an index on a view, a sink or consistent reads to a finished walk |
+//! | `scripts` | holds a fill around the fault or the writes of a rule |
 //! | `novelties` | uses at once what an action has made |
 //! | `ages` | a table whose rows come and go through tens of flushes |
 //! | `sizes`, `cost` | the few runs with a large table, and the bounds of all others |
@@ -102,6 +103,7 @@ mod quorums;
 mod replace;
 mod rules;
 mod script;
+mod scripts;
 mod sinks;
 mod sizes;
 mod sources;

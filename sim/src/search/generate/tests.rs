@@ -91,7 +91,7 @@ fn every_option_message_type_and_fault_is_generated() {
         ["while the view fills", "of a ready view", "refilled", "replaced", "changed during a replacement"]
             .map(|it| format!("view index:{it}")),
     );
-    wanted.push("source:placeholder".to_string());
+    wanted.extend(["source:placeholder", "trigger:progress with a script"].map(String::from));
     wanted.extend(Protocol::WORDS.map(|protocol| format!("client:{protocol}")));
     wanted.extend(["definition", "replica", "partition"].map(|novelty| format!("used at once:{novelty}")));
     wanted.extend(

@@ -155,6 +155,7 @@ impl Walk {
             walk.add_drawn_fault(seed);
             walk.add_clean_stop(seed);
             walk.aim_at_rare_requests(seed);
+            walk.add_script(seed);
             return Some(walk);
         }
         None

@@ -99,7 +99,8 @@ pub(crate) fn has_same_result(plan: &Plan, report: &Report) -> bool {
         let demand = Demand::new(Kind::Rule, &rule.name);
         report.checks.iter().any(|(known, entry)| *known == demand && !entry.is_zero())
     };
-    let only_disrupts = |rule: &Rule| rule.fault.properties().role == Role::Disruption;
+    let only_disrupts =
+        |rule: &Rule| rule.lone_fault().is_some_and(|fault| fault.properties().role == Role::Disruption);
     let has_same_rows = !plan.rows_may_differ() && plan.rules.iter().all(|rule| only_disrupts(rule) || has_fired(rule));
 
     // A run that has passed over a step has no result.

@@ -6,7 +6,6 @@ use std::path::Path;
 use crate::plan::Plan;
 use crate::report::timeline::recorded::Recorded;
 use crate::scenario::fault::Fault;
-use crate::scenario::fault::properties::Role;
 use crate::scenario::period::Period;
 use crate::scenario::progress::FillDetail;
 use crate::scenario::steps::{all_steps, retain_steps};
@@ -66,9 +65,7 @@ impl Cut {
         let mut plan = whole.clone();
         plan.cluster.store = Some(Store { file: archive.display().to_string(), folder: String::new() });
         plan.expect.fills.get_or_insert(FillDetail::Bounds);
-        plan.rules.retain(|rule| {
-            matches!(rule.on, Trigger::Event(_) | Trigger::Fill(_)) && rule.fault.properties().role != Role::Statement
-        });
+        plan.rules.retain(|rule| matches!(rule.on, Trigger::Event(_) | Trigger::Fill(_)) && !rule.is_a_client());
 
         let (done, open) = whole.steps.split_at(self.step);
         let started = Vec::from_iter(all_steps(open).into_iter().filter_map(|step| match &step.action {

@@ -32,6 +32,7 @@ pub(super) fn obstacles(plan: &Plan) -> Vec<&'static str> {
     let parts = [
         (!plan.has_fill(), "no fill"),
         (!plan.workloads.is_empty(), "a workload"),
+        (plan.scripted_steps().next().is_some(), "a script"),
         (plan.cluster.kafka.is_some(), "kafka"),
         (plan.cluster.store.is_some(), "a store"),
         (!plan.spares().is_empty(), "add_node"),

@@ -10,7 +10,7 @@ use super::{Edit, edit, in_chunks, ladder};
 use crate::outcome::injected::{InjectedFault, Source};
 use crate::plan::Plan;
 use crate::reduce::shrink::goal::Goal;
-use crate::reduce::shrink::parts::{ends, free_line};
+use crate::reduce::shrink::parts::{ends, free_line, retain_everywhere};
 use crate::reduce::shrink::search::{Found, Seen};
 use crate::scenario::build::{self, named};
 use crate::scenario::condition::Condition;
@@ -18,7 +18,7 @@ use crate::scenario::fault::network::MessageFault;
 use crate::scenario::fault::requests::FrameKind;
 use crate::scenario::fault::{Death, Fault, MessageEffect};
 use crate::scenario::period::Period;
-use crate::scenario::steps::{all_steps, each_step, fault_of, retain_steps};
+use crate::scenario::steps::{all_steps, each_step, fault_of};
 use crate::scenario::target::Target;
 use crate::scenario::trigger::Trigger;
 use crate::scenario::{Action, DrawnRule, Rule, Scenario, Storm, Until, Wait};
@@ -39,13 +39,12 @@ enum Origin {
 /// The scenario without any fault, and without the steps that wait for one.
 pub(crate) fn without_faults(scenario: &Scenario) -> Scenario {
     let mut calm = Scenario { storms: Vec::new(), ..scenario.clone() };
-    calm.rules.retain(|drawn| matches!(drawn.rule.fault, Fault::Sql(_)));
-    retain_steps(&mut calm.steps, &|step| !matches!(step.action, Action::Fault(_)));
+    retain_everywhere(&mut calm, &|step| fault_of(step).is_none_or(|fault| matches!(fault, Fault::Sql(_))));
     if calm != *scenario {
         let waits = |action: &Action| {
             matches!(action, Action::Wait(Wait { until: Until::Event(_) | Until::Fired(_) | Until::Down(_), .. }))
         };
-        retain_steps(&mut calm.steps, &|step| !waits(&step.action));
+        retain_everywhere(&mut calm, &|step| !waits(&step.action));
     }
     calm
 }
@@ -105,7 +104,8 @@ fn is_single(storm: &Storm) -> bool {
 fn is_timed(rule: &Rule) -> bool {
     let at_start =
         matches!(&rule.on, Trigger::Event(on) if on.event == START && on.node.is_none() && on.fields.is_empty());
-    at_start && (rule.nth, rule.times) == (1, 1) && rule.each.is_none() && !rule.fault.needs_event()
+    let is_lone = rule.lone_fault().is_some_and(|fault| !fault.needs_event());
+    at_start && (rule.nth, rule.times) == (1, 1) && rule.each.is_none() && is_lone
 }
 
 fn injections<'a>(seen: &'a Seen, rule: &'a Rule) -> impl Iterator<Item = &'a InjectedFault> {
@@ -115,9 +115,10 @@ fn injections<'a>(seen: &'a Seen, rule: &'a Rule) -> impl Iterator<Item = &'a In
 /// Removes the rules that did nothing before the failure, and the time of storms after it.
 pub(super) fn remove_idle(scenario: &mut Scenario, seen: &Seen) {
     let ends = ends(scenario);
-    scenario
-        .rules
-        .retain(|DrawnRule { rule, .. }| ends.contains(&rule.line) || injections(seen, rule).next().is_some());
+    scenario.rules.retain(|DrawnRule { rule, .. }| {
+        let has_begun = rule.script().first().is_some_and(|step| seen.script.begun.contains_key(&step.id()));
+        ends.contains(&rule.line) || has_begun || injections(seen, rule).next().is_some()
+    });
     scenario.storms.retain(|storm| storm.from.ms <= seen.at_ms);
 }
 
@@ -143,10 +144,10 @@ pub(super) fn remove(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
     edits
 }
 
-/// The faults of steps and rules, with their lines.
+/// The faults of steps, and the lone ones of rules, with their lines.
 fn by_line(scenario: &Scenario) -> Vec<(u32, &Fault)> {
     let steps = all_steps(&scenario.steps).into_iter().filter_map(|step| Some((step.id(), fault_of(step)?)));
-    steps.chain(scenario.rules.iter().map(|drawn| (drawn.rule.line, &drawn.rule.fault))).collect()
+    steps.chain(scenario.rules.iter().filter_map(|drawn| Some((drawn.rule.line, drawn.rule.lone_fault()?)))).collect()
 }
 
 /// The faults that are not the end of another one, with their verbs.
@@ -196,9 +197,11 @@ fn change_messages(scenario: &mut Scenario, line: u32, change: &dyn Fn(&mut Mess
         _ => {}
     });
     for drawn in scenario.rules.iter_mut().filter(|drawn| drawn.rule.line == line) {
-        if let Fault::Messages(fault) = &mut drawn.rule.fault {
-            change(fault);
-        }
+        change_faults(&mut drawn.rule, &|fault| {
+            if let Fault::Messages(fault) = fault {
+                change(fault);
+            }
+        });
     }
 }
 
@@ -221,10 +224,9 @@ pub(super) fn anchor(best: &Found, _: &Goal, _: usize) -> Vec<Edit> {
 
 fn into_steps(scenario: &mut Scenario, seen: &Seen, lines: &[u32], side: Side) {
     let rules = scenario.rules.iter().map(|drawn| &drawn.rule);
-    let rules =
-        rules.filter(|rule| lines.contains(&rule.line) && is_timed(rule) && !matches!(rule.fault, Fault::Sql(_)));
+    let rules = rules.filter(|rule| lines.contains(&rule.line) && is_timed(rule) && !rule.is_a_client());
     let moved = rules.filter_map(|rule| {
-        Some((rule.line, (injections(seen, rule).next()?.at_us, Action::Fault(rule.fault.clone()))))
+        Some((rule.line, (injections(seen, rule).next()?.at_us, Action::Fault(rule.lone_fault()?.clone()))))
     });
     let (gone, new): (Vec<u32>, Vec<(u64, Action)>) = moved.unzip();
     if !new.is_empty() {
@@ -253,9 +255,9 @@ pub(super) fn simplify(best: &Found, _: &Goal, round: usize) -> Vec<Edit> {
                 .into_iter()
                 .map(|n| change_rule(line, move |rule| rule.times = rule.times.min(n))),
         );
-        edits.extend(MILDER.map(|milder| change_rule(line, move |rule| milder(&mut rule.fault))));
+        edits.extend(MILDER.map(|milder| change_rule(line, move |rule| change_faults(rule, &milder))));
         // If it came earlier it could block statements that must end before it does.
-        if rule.fault.properties().awaits.is_some() {
+        if !rule.open_faults().is_empty() {
             continue;
         }
         edits.extend(
@@ -314,13 +316,20 @@ const MILDER: [fn(&mut Fault); 4] = [
     },
 ];
 
+fn change_faults(rule: &mut Rule, change: &dyn Fn(&mut Fault)) {
+    each_step(&mut rule.steps, &mut |step| {
+        if let Action::Fault(fault) = &mut step.action {
+            change(fault);
+        }
+    });
+}
+
 fn change_rule(line: u32, change: impl Fn(&mut Rule) + 'static) -> Edit {
     edit(move |scenario, _| {
         for drawn in scenario.rules.iter_mut().filter(|drawn| drawn.rule.line == line) {
             change(&mut drawn.rule);
-            let Rule { on, fault, after, at_once, .. } = &mut drawn.rule;
             // As the file will be read.
-            *at_once |= matches!(on, Trigger::Fill(_)) && fault.is_a_death() && after.is_none();
+            drawn.rule.edit_steps(|_| ());
             drawn.nth_most = drawn.rule.nth;
         }
     })

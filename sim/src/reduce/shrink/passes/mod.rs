@@ -5,6 +5,7 @@
 mod clients;
 mod faults;
 mod schema;
+mod scripts;
 mod steps;
 
 pub(crate) use clients::sent_by;
@@ -50,6 +51,7 @@ pub(crate) const ALL: &[Pass] = &[
     pass("removing workloads", 0, true, clients::remove_workloads),
     pass("removing tables and views", 0, true, steps::remove_relations),
     pass("removing faults", 0, true, faults::remove),
+    pass("removing the steps of scripts", 0, true, scripts::remove),
     pass("narrowing message faults", 0, false, faults::narrow),
     pass("removing the settings of clients", 0, false, clients::remove_settings),
     pass("anchoring faults", 0, false, faults::anchor),

@@ -55,7 +55,7 @@ fn retry_all(scenario: &mut Scenario, failed: Option<u32>) {
     if super::without_faults(scenario) == *scenario {
         return;
     }
-    each_step(&mut scenario.steps, &mut |step| match &mut step.action {
+    scenario.each_listed_step(&mut |step| match &mut step.action {
         _ if Some(step.line.number()) == failed => {}
         Action::Sql(one) if one.error.is_some() || one.unknown == Unknown::Ignore => {}
         Action::Sql(one) if one.node.is_some() => one.unknown = Unknown::Ignore,

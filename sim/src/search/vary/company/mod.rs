@@ -40,7 +40,7 @@ use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillPlace, Progress};
 use crate::scenario::steps::all_steps;
 use crate::scenario::trigger::Trigger;
-use crate::scenario::{Action, Held, Rule, Statement, Step, Unknown, rule_sql};
+use crate::scenario::{Action, Held, Rule, Statement, Step, Unknown};
 use crate::statement::{Kind, facts, kind, parse};
 
 /// Each added write reads its whole table, so a scenario with more rows gets no company.
@@ -222,11 +222,8 @@ fn has_kind(steps: &[Step], is_meant: fn(Kind) -> bool) -> bool {
 
 /// Whether a step or a rule sends such a statement.
 fn sends(plan: &Plan, is_meant: fn(Kind) -> bool) -> bool {
-    let is_such = |fault: &Fault| match fault {
-        Fault::Sql(sql) => rule_sql::statements(sql).iter().any(|sql| kind(sql).is_some_and(is_meant)),
-        _ => false,
-    };
-    has_kind(&plan.steps, is_meant) || plan.written_faults().any(is_such)
+    let mut of_rules = plan.rules.iter().flat_map(Rule::statements);
+    has_kind(&plan.steps, is_meant) || of_rules.any(|sql| kind(&sql).is_some_and(is_meant))
 }
 
 /// None: the table keeps its merge mode.

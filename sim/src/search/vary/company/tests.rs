@@ -31,7 +31,7 @@ fn companies(plan: &Plan) -> Vec<Company> {
 }
 
 fn statements(company: &Company) -> Vec<String> {
-    let beside = company.beside.iter().flat_map(|(_, sql)| rule_sql::statements(sql));
+    let beside = company.beside.iter().flat_map(|(_, sql)| crate::scenario::rule_sql::statements(sql));
     company.before.iter().cloned().chain(beside).collect()
 }
 
