@@ -155,6 +155,13 @@ impl Scenario {
         self.picked.insert(Picked::LargestBatches);
     }
 
+    /// Whether `rule` fires at the last batch of the first round, in some source whose rows were counted.
+    pub(super) fn fires_at_the_last_batch(&self, rule: &Rule) -> bool {
+        let (size, silent_pages) = (self.cluster.options.fill_chunk_rows, self.cluster.options.fill_silent_pages);
+        let is_own = |place: &&Place<'_>| place.rule.name == rule.name && place.round == 1;
+        self.places().iter().filter(is_own).any(|place| place.is_last(size, silent_pages))
+    }
+
     /// The places of the rules in the sources that use `fill_chunk_rows`.
     fn places(&self) -> Vec<Place<'_>> {
         let mut places = Vec::new();

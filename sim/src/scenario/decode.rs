@@ -326,6 +326,10 @@ impl Decoder<'_> {
         raw.children.iter().for_each(|child| self.check_targets(child, in_rule || child.name.get_ref() == "do"));
         if let Shape::Regions(_) = raw.key.shape {
             Regions::led_by(raw.text()).iter().for_each(|regions| self.speaks_of_regions(raw.span(), regions));
+            let is_awaited = ["leader", "converged"].contains(&raw.key.name);
+            if is_awaited && !in_rule && matches!(Regions::led_by(raw.text()), Ok(Regions::One(Region::It))) {
+                self.source.wrong(raw.span(), ONLY_IN_A_RULE);
+            }
         }
         let Shape::Target(_) = raw.key.shape else { return };
         let Ok(target) = raw.text().parse::<Target>() else { return };

@@ -73,7 +73,7 @@ fn of_order(scenario: &Scenario) -> Vec<(u32, String)> {
     Order::of(&scenario.steps, &rules).conflicts.into_iter().map(warning).collect()
 }
 
-/// The line of each script whose place is after the last batch, and what follows from that.
+/// The line of each script that cannot hold its fill, and the reason.
 fn of_scripts(scenario: &Scenario) -> Vec<(u32, String)> {
     let mut warnings = Vec::new();
     for (index, DrawnRule { rule, .. }) in scenario.rules.iter().enumerate() {
@@ -84,12 +84,15 @@ fn of_scripts(scenario: &Scenario) -> Vec<(u32, String)> {
             Progress::Rows { rows, round: 1 } => scenario.sources.iter().filter(is_watched).any(|one| one.rows == rows),
             _ => false,
         };
-        if rule.is_script() && is_at_the_end {
+        if rule.is_script() && (is_at_the_end || scenario.fires_at_the_last_batch(rule)) {
             let text = format!(
                 "no batch follows {} in its round, so {} may become ready while this script runs. Choose an earlier \
                  `progress` to hold the fill",
                 place.progress, place.fill
             );
+            warnings.push((rule.line, text));
+        } else if rule.is_script() && !rule.is_exact() {
+            let text = format!("with `race` or `after`, {} does not wait at its row for this script", place.fill);
             warnings.push((rule.line, text));
         }
     }

@@ -27,15 +27,17 @@ impl Scenario {
         Ok(Scenario::of_file(path, shown, check, cells)?.with_batches())
     }
 
-    /// Counts the rows of each cell that needs a batch size, and picks one.
+    /// Counts the rows of each cell that has a script or needs a batch size, and picks that size.
     pub(crate) fn with_batches(mut self) -> Scenario {
         let mut census = Census::default();
         self.change_cells(|cell| {
             cell.send_every_page_if_drawn();
-            if !cell.needs_batches() {
+            let has_script = cell.depends_on_batches() && cell.rules.iter().any(|drawn| drawn.rule.is_script());
+            if !cell.needs_batches() && !has_script {
                 return;
             }
             match (table_rows(cell) <= COUNTED_ROWS_MAX).then(|| census.of(cell)).flatten() {
+                sources if !cell.needs_batches() => cell.sources = sources.unwrap_or_default(),
                 Some(sources) => {
                     cell.sources = sources;
                     cell.pick_batches();

@@ -354,6 +354,10 @@ fn join(join: &Join) -> Result<()> {
         operator @ (Right(_) | RightOuter(_) | FullOuter(_)) if by_name(operator) => {
             Err(unsupported("USING or NATURAL in a RIGHT or FULL JOIN", "write ON, and coalesce(t.a, u.a)"))
         }
+        // Its conditions would not get the checks and types that those of other joins get.
+        JoinOperator::AsOf { .. } => {
+            Err(unsupported("ASOF JOIN", "write LEFT JOIN, and keep the nearest row with row_number() OVER (..)"))
+        }
         Left(JoinConstraint::Natural) | LeftOuter(JoinConstraint::Natural) => {
             Err(unsupported("NATURAL in a LEFT JOIN", "write USING (..) or ON"))
         }
@@ -445,6 +449,7 @@ mod tests {
             ("SELECT lead(x, 2) IGNORE NULLS OVER (ORDER BY k) FROM t", "lead(x, 2)"),
             ("SELECT * FROM t JOIN s USING (a)", "SELECT * with USING"),
             ("DELETE FROM t WHERE a IN (SELECT s.a FROM s JOIN r USING (b) WHERE b = 1)", "in a subquery"),
+            ("SELECT a FROM t ASOF JOIN s MATCH_CONDITION (t.k >= s.k)", "ASOF JOIN"),
             ("SELECT a FROM t NATURAL LEFT JOIN s", "NATURAL in a LEFT JOIN"),
             ("SELECT a FROM t |> RIGHT JOIN s USING (a)", "USING or NATURAL in a RIGHT"),
             ("SELECT a FROM t |> AGGREGATE count(*) AS n DESC GROUP BY a", "in |> AGGREGATE"),

@@ -73,6 +73,7 @@ impl VisitorMut for Speller {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
+        end_escape(expr);
         let rewritten = match self.version.has_postgres_values() {
             true => rewrite_value(expr).and_then(|()| rewrite(expr)),
             false if self.version.reads_postgres_spellings() => rewrite(expr).map(|()| mark_instant(expr)),
@@ -357,6 +358,26 @@ pub(in crate::sql) fn call(name: &str, arguments: [Expr; 2]) -> Expr {
         over: None,
         within_group: Vec::new(),
     })
+}
+
+/// The parser reads `a LIKE b ESCAPE c = d` as `a LIKE b ESCAPE (c = d)`. It means `(a LIKE b ESCAPE c) = d`.
+fn end_escape(expr: &mut Expr) {
+    let (Expr::Like { escape_char: Some(escape), .. } | Expr::ILike { escape_char: Some(escape), .. }) = expr else {
+        return;
+    };
+    let (Expr::BinaryOp { left: first, .. } | Expr::InList { expr: first, .. } | Expr::Between { expr: first, .. }) =
+        escape.as_mut()
+    else {
+        return;
+    };
+    let character = std::mem::replace(first.as_mut(), string(""));
+    let around = std::mem::replace(escape.as_mut(), character);
+    let like = std::mem::replace(expr, around);
+    if let Expr::BinaryOp { left: first, .. } | Expr::InList { expr: first, .. } | Expr::Between { expr: first, .. } =
+        expr
+    {
+        **first = like;
+    }
 }
 
 fn cast(expr: Expr, data_type: DataType) -> Expr {

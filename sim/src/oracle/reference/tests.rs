@@ -97,10 +97,8 @@ fn what_cannot_be_decided_is_skipped() {
 
 #[test]
 fn the_engine_is_the_reference_where_it_differs_on_purpose() {
-    // DataFusion's IN and NULLIF tell -0.0 from 0.0.
-    for condition in ["@ IN (0::DOUBLE, 7::DOUBLE, 8::DOUBLE, 9::DOUBLE)", "nullif(@, CAST(0 AS DOUBLE)) IS NULL"] {
-        let sql = format!("SELECT count(*) FROM t WHERE {}", condition.replace('@', "-(CAST(k - 1 AS DOUBLE))"));
-        let (right, tally) = verdict(&sql, &[&[1]]);
-        assert_eq!((right, tally.by_engine), (Ok(true), 1), "{sql}");
-    }
+    // DataFusion's NULLIF tells -0.0 from 0.0.
+    let sql = "SELECT count(*) FROM t WHERE nullif(-(CAST(k - 1 AS DOUBLE)), CAST(0 AS DOUBLE)) IS NULL";
+    let (right, tally) = verdict(sql, &[&[1]]);
+    assert_eq!((right, tally.by_engine), (Ok(true), 1));
 }

@@ -225,7 +225,7 @@ fn is_portable(expr: &Expr, schema: &DFSchema) -> bool {
                 matches!(&*like.pattern, Expr::Literal(ScalarValue::Utf8(Some(text)), _) if !text.contains('\\'));
             is_simple && like.escape_char.is_none()
         }
-        // DataFusion's NULLIF tells -0.0 from 0.0, as its IN does.
+        // DataFusion's NULLIF tells -0.0 from 0.0.
         Expr::ScalarFunction(call) if call.func.name() == "nullif" => operands(&|of| is_common(of) && *of != Float64),
         Expr::ScalarFunction(call) if call.func.name() == "concat" => operands(&prints_alike),
         Expr::ScalarFunction(call) => PORTABLE_FUNCTIONS.contains(&call.func.name()) && operands(&is_common),

@@ -102,6 +102,7 @@ impl Rules {
             met: BTreeMap::new(),
             struck: 0,
             tasks: 0,
+            last_waits: 0,
             ends_with_a_wait: blocked.iter().any(|step| step.rule == index && step.refusal.is_none()),
         });
         let waits = plan.awaited().into_iter().map(|condition| (condition.clone(), 0));
@@ -121,6 +122,15 @@ impl Rules {
         self.named(rule).tasks -= 1;
     }
 
+    /// The last step of a script begins to wait for its fill.
+    pub(in crate::run) fn begin_last_wait(&mut self, rule: &str) {
+        self.named(rule).last_waits += 1;
+    }
+
+    pub(in crate::run) fn end_last_wait(&mut self, rule: &str) {
+        self.named(rule).last_waits -= 1;
+    }
+
     pub(in crate::run) fn has_open_script(&self) -> bool {
         self.armed.iter().any(|armed| armed.rule.is_script() && armed.tasks > 0)
     }
@@ -128,7 +138,8 @@ impl Rules {
     /// Whether a firing of the rule has taken effect. For a `progress` rule, [`super::pending`] says what that takes.
     pub(in crate::run) fn has_taken_effect(&self, rule: &str) -> bool {
         let pending = self.pending.all().iter().filter(|one| one.rule == rule && one.is_to_take_effect()).count();
-        self.armed.iter().any(|armed| armed.rule.name == rule && armed.struck > armed.tasks.max(pending as u64))
+        let open = |armed: &Armed| (armed.tasks - armed.last_waits).max(pending as u64);
+        self.armed.iter().any(|armed| armed.rule.name == rule && armed.struck > open(armed))
     }
 
     pub(in crate::run) fn script_of(&self, rule: &str) -> &[Step] {
@@ -206,6 +217,8 @@ pub(super) struct Armed {
     struck: u64,
     /// The tasks of its firings that have not ended.
     tasks: u64,
+    /// Those of them whose last step waits for the fill. They have taken effect.
+    last_waits: u64,
     ends_with_a_wait: bool,
 }
 

@@ -74,6 +74,10 @@ impl Steps {
             if fired.ends_with_a_wait && at + 1 == fired.steps.len() {
                 self.holds_a_fill = false;
                 self.injector.release(fired);
+                self.hub.state().rules.begin_last_wait(&fired.rule);
+                let waited = self.step(step).await;
+                self.hub.state().rules.end_last_wait(&fired.rule);
+                return waited;
             }
             self.step(step).await?;
             if at == 0 {
