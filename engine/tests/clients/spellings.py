@@ -90,7 +90,7 @@ BUCKETS = [
     for third in ["", ", TIMESTAMP '2001-02-07 03:00:00'", ", INTERVAL '90 minutes'"]
 ] + [[f"time_bucket({width}, due)" for width in WIDTHS[1:]]]
 
-# A join would lose the totals of these subqueries, so they are refused.
+# A view refuses these.
 GROUPS = ["ROLLUP (x.state)", "CUBE (x.state, x.due)", "GROUPING SETS ((x.state), ())"]
 TOTALS = [
     "FROM shops s WHERE EXISTS (SELECT 1 {} HAVING sum(qty) > 5)",
@@ -169,8 +169,8 @@ class Spellings(unittest.TestCase):
         self.assertEqual(rows(self.server, query), rows(self.postgres, query))
         for groups, form in itertools.product(GROUPS, TOTALS):
             query = "SELECT s.id " + form.format(f"FROM sales x WHERE x.shop = s.id GROUP BY {groups}")
-            with self.subTest(query), self.assertRaises(psycopg.errors.FeatureNotSupported):
-                rows(self.server, query)
+            with self.subTest(query):
+                self.assertEqual(rows(self.server, query), rows(self.postgres, query))
 
 
 if __name__ == "__main__":

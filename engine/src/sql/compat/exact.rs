@@ -44,7 +44,7 @@ use super::conversions::converted;
 use super::earlier::branches::by_first_branch;
 use super::scalar::with_nullable_subqueries;
 use super::subquery::{refuse_condition, refuse_correlated, refuse_lateral, renamed, with_unknown_in};
-use super::totals::{exists_by_total, refuse_lost_totals};
+use super::totals::{exists_by_total, has_harmless_totals, with_join_keys};
 use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid};
 use crate::sql::budget::Budget;
@@ -62,7 +62,7 @@ pub(in crate::sql) fn exact(
     budget: &Budget,
 ) -> Result<LogicalPlan> {
     let simplifier = ExprSimplifier::new(context);
-    refuse_lost_totals(&plan, &simplifier)?;
+    let has_totals = has_harmless_totals(&plan, &simplifier)?;
 
     // Whether the types of columns may have changed so far.
     let mut is_other = false;
@@ -127,7 +127,8 @@ pub(in crate::sql) fn exact(
         if written.transformed { written.map_data(LogicalPlan::recompute_schema) } else { Ok(written) }
     };
     if version.unifies_branches() {
-        return scopes::transform_in_scope(plan, &mut Vec::new(), |plan| plan.schema().clone(), &mut rewrite).data();
+        let plan = scopes::transform_in_scope(plan, &mut Vec::new(), |plan| plan.schema().clone(), &mut rewrite)?.data;
+        return if has_totals { with_join_keys(plan) } else { Ok(plan) };
     }
     let mut keep = |node| Ok(Transformed::no(node));
     let plan = scopes::transform_in_scope(plan, &mut Vec::new(), by_first_branch, &mut keep)?.data;

@@ -9,6 +9,8 @@
 //! * HAVING would remove the lost row.
 //! * The lost row is NULL, and the subquery follows IN or LEFT JOIN LATERAL.
 //! * The subquery follows EXISTS, has no DISTINCT, and ends with that GROUP BY.
+//!
+//! DataFusion makes no join of a subquery with an empty grouping set. So the join's keys are added to each set here.
 
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, JoinType};
@@ -16,7 +18,7 @@ use datafusion::error::Result;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{
-    Aggregate, BinaryExpr, Distinct, Expr, GroupingSet, Join, LogicalPlan, Operator, Subquery, binary_expr, lit,
+    Aggregate, BinaryExpr, Cast, Distinct, Expr, GroupingSet, Join, LogicalPlan, Operator, Subquery, binary_expr, lit,
 };
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
@@ -39,13 +41,55 @@ pub(super) fn exists_by_total(expr: &Expr) -> Option<Expr> {
     Some(if *negated { lit(false).and(expr.clone()) } else { lit(true).or(expr.clone()) })
 }
 
-/// Refuses `plan` if a lost total could change its result.
-pub(super) fn refuse_lost_totals(plan: &LogicalPlan, simplifier: &ExprSimplifier) -> Result<()> {
-    if !has_node(plan, &|node| Ok(lost_totals(node) > 0))? || Totals(simplifier).are_harmless(plan, None)? {
-        return Ok(());
+/// Whether `plan` loses a total. Refuses it if that could change its result.
+pub(super) fn has_harmless_totals(plan: &LogicalPlan, simplifier: &ExprSimplifier) -> Result<bool> {
+    let has_totals = has_node(plan, &|node| Ok(lost_totals(node) > 0))?;
+    if !has_totals || Totals(simplifier).are_harmless(plan, None)? {
+        return Ok(has_totals);
     }
     let what = "the total of ROLLUP, CUBE or GROUPING SETS in a subquery that names outer columns";
     Err(unsupported(what, "compute the total in a subquery of its own, without GROUP BY"))
+}
+
+/// Adds the columns that equal outer ones to each grouping set of the aggregates that lose a total.
+pub(super) fn with_join_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
+    plan.rewrite_nodes_up(|node| {
+        let loses_total = lost_totals(&node) > 0;
+        let node = match node {
+            LogicalPlan::Aggregate(of) if loses_total => {
+                let mut groups = of.group_expr;
+                groups.extend(join_keys(&of.input)?.unwrap_or_default());
+                LogicalPlan::Aggregate(Aggregate::try_new(of.input, groups, of.aggr_expr)?)
+            }
+            node @ LogicalPlan::Window(_) => node.recompute_schema()?,
+            node => node,
+        };
+        Ok(Transformed::yes(node))
+    })
+    .data()
+}
+
+/// The columns of `rows` that must equal outer ones. None: another condition names an outer column too.
+fn join_keys(rows: &LogicalPlan) -> Result<Option<Vec<Expr>>> {
+    let key = |inner: &Expr, outer: &Expr| {
+        let inner = if let Expr::Cast(Cast { expr, .. }) = inner { expr.as_ref() } else { inner };
+        let is_key = inner.try_as_col().is_some_and(|column| rows.schema().has_column(column));
+        (is_key && outer.column_refs().is_empty()).then(|| inner.clone())
+    };
+    let mut keys = Vec::new();
+    rows.apply(|node| {
+        if let LogicalPlan::Filter(filter) = node {
+            let links = split_conjunction(&filter.predicate).into_iter().filter(|link| link.contains_outer());
+            keys.extend(links.filter(|link| !link.column_refs().is_empty()).map(|link| match link {
+                Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
+                    key(left, right).or_else(|| key(right, left))
+                }
+                _ => None,
+            }));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    Ok(keys.into_iter().collect())
 }
 
 /// The number of empty grouping sets, if `plan` aggregates correlated rows.
