@@ -166,6 +166,21 @@ impl PlanVersion {
         self.0 >= 14
     }
 
+    /// A CAST can name only the [listed types](crate::sql::postgres::casts), and one to CHAR keeps one letter.
+    pub(crate) fn has_listed_types(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// `time_bucket` of a DATE with a zone is an instant.
+    pub(crate) fn buckets_dates_as_instants(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// A table whose name ends with `()` is not taken for a series.
+    pub(crate) fn tells_tables_from_series(self) -> bool {
+        self.0 >= 16
+    }
+
     /// The plan keeps the results that DataFusion 56 has corrected; see `sql::compat::earlier`.
     pub(crate) fn computes_as_datafusion_55(self) -> bool {
         self <= PlanVersion::LAST_OF_DATAFUSION_55

@@ -77,7 +77,7 @@ pub(in crate::sql) fn exact(
             LogicalPlan::Union(mut union) => {
                 is_other = true;
                 if version.has_postgres_values() {
-                    union.inputs = unified_inputs(union.inputs, &simplifier)?;
+                    union.inputs = unified_inputs(union.inputs, &simplifier, version)?;
                 }
                 of_one_type(union)?
             }
@@ -92,7 +92,7 @@ pub(in crate::sql) fn exact(
         };
         let plan = if version.has_postgres_values() {
             let is_outdated = is_other && computes(&plan);
-            let lowered = lowered_node(plan, &simplifier, budget)?;
+            let lowered = lowered_node(plan, &simplifier, version, budget)?;
             is_other |= lowered.transformed;
             if is_outdated && !lowered.transformed { lowered.data.recompute_schema()? } else { lowered.data }
         } else {

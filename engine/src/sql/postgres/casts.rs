@@ -1,13 +1,17 @@
-//! Lets a CAST name every type that a column can have.
+//! The types that a query can name: those of columns, text, instants, and the ones of [`is_computed`].
+//!
+//! DataFusion asks here for each type of a statement, also for the parts of an array or a struct.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, FieldRef, TimeUnit};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::planner::TypePlanner;
+use datafusion::sql::sqlparser::ast::ArrayElemTypeDef::{AngleBracket, SquareBracket};
 use datafusion::sql::sqlparser::ast::{self, TimezoneInfo};
 
 use crate::catalog::PlanVersion;
+use crate::sql::compat::exact::unsupported;
 use crate::sql::scalar::time::instant;
 use crate::sql::types::{column_type, is_plain};
 use crate::sql::visit::folded_name;
@@ -49,6 +53,12 @@ impl TypePlanner for CastTypes {
                 | Timestamp(Some(1 | 2 | 4 | 5), _),
                 Err(err),
             ) => return Err(DataFusionError::External(Box::new(err))),
+            (Array(SquareBracket(_, Some(_))), _) if self.0.has_listed_types() => {
+                return Err(unsupported(&format!("the size in the type {written}"), "write [] without a size"));
+            }
+            (_, Err(err)) if self.0.has_listed_types() && !is_computed(written) => {
+                return Err(DataFusionError::External(Box::new(err)));
+            }
             _ => return Ok(None),
         };
         let name = match is_current {
@@ -57,6 +67,20 @@ impl TypePlanner for CastTypes {
             false => "",
         };
         Ok(Some(Arc::new(Field::new(name, planned, true))))
+    }
+}
+
+/// Whether a query may compute with a type that no column can have. A NULL of each takes only a few bytes.
+fn is_computed(written: &ast::DataType) -> bool {
+    use ast::DataType::*;
+    match written {
+        Interval { .. } | Time(..) | Struct(..) | Array(AngleBracket(_) | SquareBracket(_, None)) => true,
+        // Later steps check their sizes.
+        Decimal(_) | Numeric(_) | Float(_) | Char(_) | Varchar(_) | Nvarchar(None) => true,
+        // A width of MySQL changes no value.
+        TinyInt(_) | SmallInt(_) | Int(_) | Integer(_) | BigInt(_) => true,
+        TinyIntUnsigned(_) | SmallIntUnsigned(_) | IntUnsigned(_) | IntegerUnsigned(_) | BigIntUnsigned(_) => true,
+        _ => false,
     }
 }
 

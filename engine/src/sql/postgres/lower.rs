@@ -30,6 +30,7 @@ pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, unified_inp
 pub(in crate::sql) use self::operators::LongProducts;
 use super::casts::PLAIN;
 use super::zone::is_utc;
+use crate::catalog::PlanVersion;
 use crate::sql::compat::exact::{constant, unsupported};
 use crate::sql::scalar::Op;
 use crate::sql::scalar::convert::{Excess, differs};
@@ -44,6 +45,7 @@ struct Lowering<'a> {
     schema: &'a DFSchema,
     inputs: &'a [Arc<LogicalPlan>],
     simplifier: &'a ExprSimplifier,
+    version: PlanVersion,
 }
 
 /// Why several values need one type.

@@ -12,6 +12,7 @@
 //! | `a ^ b` | [`power(a, b)`](super::precedence) |
 //! | `1e3` | `1000.`, or a DOUBLE if no DECIMAL can hold it |
 //! | `date_part(..)` | `CAST(extract(..) AS DOUBLE)` |
+//! | `x::CHAR` | `left(x::TEXT, 1)` |
 //!
 //! A stored view is rewritten at each open. So a change of a query that already has a plan needs a new plan version.
 
@@ -88,6 +89,12 @@ impl VisitorMut for Speller {
             && matches!(expr, Expr::Function(call) if is_one_of(call, &["date_part", "datepart"]))
         {
             *expr = cast(take(expr), DataType::DoublePrecision);
+        }
+        if self.version.has_listed_types()
+            && let Expr::Cast { data_type: to @ DataType::Char(None), .. } = expr
+        {
+            *to = DataType::Text;
+            *expr = call("left", [take(expr), Expr::value(Value::Number("1".into(), false))]);
         }
         ControlFlow::Continue(())
     }

@@ -110,7 +110,9 @@ impl Lowering<'_> {
             }
             (name @ ("date_trunc" | "date_bin" | "time_bucket"), [_, time, ..]) => {
                 let has_date_origin = name == "date_bin" && types.get(2) == Some(&DataType::Date32);
-                let mut is_instant = (name == "date_trunc" || has_date_origin) && *time == DataType::Date32;
+                let has_zone = types.get(2).is_some_and(DataType::is_string);
+                let is_zoned = name == "time_bucket" && has_zone && self.version.buckets_dates_as_instants();
+                let mut is_instant = (name == "date_trunc" || has_date_origin || is_zoned) && *time == DataType::Date32;
                 if is_instant {
                     self.convert(&mut args[1], &MICROSECONDS);
                 }

@@ -14,6 +14,7 @@ use datafusion::prelude::ident;
 
 use super::origin::inputs_of;
 use super::{Lowering, Purpose, text};
+use crate::catalog::PlanVersion;
 use crate::sql::budget::Budget;
 use crate::sql::compat::exact::{unsupported, with_all_casts};
 use crate::sql::scalar::decimal::Size;
@@ -23,10 +24,11 @@ use crate::sql::tree::{PlanTree, Tree};
 pub(in crate::sql) fn lowered_node(
     node: LogicalPlan,
     simplifier: &ExprSimplifier,
+    version: PlanVersion,
     budget: &Budget,
 ) -> Result<Transformed<LogicalPlan>> {
     let (schema, inputs) = (merge_schema(&node.inputs()), inputs_of(&node));
-    let lowering = Lowering { schema: &schema, inputs: &inputs, simplifier };
+    let lowering = Lowering { schema: &schema, inputs: &inputs, simplifier, version };
     let node = match node {
         LogicalPlan::Values(values) => return lowering.rows(values.values).map(Transformed::yes),
         LogicalPlan::RecursiveQuery(query) => return with_planned_types(query).map(Transformed::yes),
@@ -55,6 +57,7 @@ pub(in crate::sql) fn lowered_node(
 pub(in crate::sql) fn unified_inputs(
     inputs: Vec<Arc<LogicalPlan>>,
     simplifier: &ExprSimplifier,
+    version: PlanVersion,
 ) -> Result<Vec<Arc<LogicalPlan>>> {
     let mut outputs = vec![Vec::new(); inputs.len()];
     for at in 0..inputs.first().map_or(0, |first| first.schema().fields().len()) {
@@ -72,7 +75,8 @@ pub(in crate::sql) fn unified_inputs(
         let all = |is: fn(&DataType) -> bool| !typed.is_empty() && typed.iter().all(|of| is(of));
         let is_exact = types.iter().all(|of| Size::of(of).is_some());
         if !is_exact && (all(DataType::is_numeric) || all(DataType::is_temporal)) {
-            Lowering { schema: &schema, inputs: &[], simplifier }.unify(values.iter_mut().collect(), Purpose::Chosen);
+            let lowering = Lowering { schema: &schema, inputs: &[], simplifier, version };
+            lowering.unify(values.iter_mut().collect(), Purpose::Chosen);
         }
 
         for ((value, input), outputs) in values.into_iter().zip(&inputs).zip(&mut outputs) {
@@ -104,7 +108,7 @@ fn string_constant(plan: &LogicalPlan, at: usize) -> Option<Expr> {
 
 /// For an expression without columns.
 pub(in crate::sql) fn lowered_constant(expr: Expr, simplifier: &ExprSimplifier) -> Result<Expr> {
-    Lowering { schema: &DFSchema::empty(), inputs: &[], simplifier }.lowered(expr)
+    Lowering { schema: &DFSchema::empty(), inputs: &[], simplifier, version: PlanVersion::CURRENT }.lowered(expr)
 }
 
 impl Lowering<'_> {

@@ -8,11 +8,14 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::datasource::source_as_provider;
+use datafusion::functions_table::generate_series::GenerateSeriesTable;
 use datafusion::logical_expr::utils::{grouping_set_to_exprlist, merge_schema};
-use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Operator};
+use datafusion::logical_expr::{Distinct, Expr, ExprSchemable, LogicalPlan, Operator, TableScan};
 use datafusion::scalar::ScalarValue;
 
 use super::Lowering;
+use crate::catalog::PlanVersion;
 use crate::sql::compat::exact::NARROW_CAST;
 use crate::sql::compat::scalar::OR_NULL;
 use crate::sql::postgres::casts::WRITTEN;
@@ -127,7 +130,7 @@ impl Lowering<'_> {
     /// Searches the parts of `value`, also in the nodes below. It visits each part once.
     fn has(&self, value: &Expr, test: Test) -> bool {
         let inputs = Vec::from_iter(self.inputs.iter().map(Arc::as_ref));
-        let mut search = Search { test, columns: Vec::new() };
+        let mut search = Search { test, version: self.version, columns: Vec::new() };
         let mut is_found = search.expression(value, self.schema, &inputs);
         let mut seen = BTreeSet::new();
         while !is_found && let Some((plan, at)) = search.columns.pop() {
@@ -165,6 +168,7 @@ fn name_of(expr: &Expr) -> Option<&str> {
 
 struct Search<'a> {
     test: Test<'a>,
+    version: PlanVersion,
     /// The columns that are still to be searched, by their node and position.
     columns: Vec<(&'a LogicalPlan, usize)>,
 }
@@ -201,6 +205,13 @@ impl<'a> Search<'a> {
         operands.into_iter().any(|operand| self.expression(operand, schema, inputs))
     }
 
+    fn is_series(&self, scan: &TableScan) -> bool {
+        match self.version.tells_tables_from_series() {
+            true => source_as_provider(&scan.source).is_ok_and(|table| table.is::<GenerateSeriesTable>()),
+            false => scan.table_name.table().ends_with("()"),
+        }
+    }
+
     fn column(&mut self, plan: &'a LogicalPlan, at: usize) -> bool {
         use LogicalPlan::*;
         let inputs = plan.inputs();
@@ -220,7 +231,7 @@ impl<'a> Search<'a> {
             Join(join) if at >= first => self.columns.push((&join.right, at - first)),
             Distinct(self::Distinct::On(on)) => computed.push(&on.select_expr[at]),
             Union(_) => self.columns.extend(inputs.iter().map(|input| (*input, at))),
-            TableScan(scan) if scan.table_name.table().ends_with("()") => stored = Some(Part::Series),
+            TableScan(scan) if self.is_series(scan) => stored = Some(Part::Series),
             Unnest(_) => stored = Some(Part::Stored),
             _ if at < first => self.columns.push((inputs[0], at)),
             _ => stored = Some(Part::Stored),
