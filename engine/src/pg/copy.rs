@@ -3,8 +3,10 @@
 //! COPY FROM is one write, up to `write_batch_bytes` of text. There is no transaction around the writes of a larger
 //! one. Its error says how many rows were written.
 //!
-//! In that size, each field counts with 4 more bytes. A byte order mark, CRLF and blank lines are accepted, and spaces
-//! are part of a text. An integer column accepts `2.0`, but no other fraction and no exponent.
+//! In that size, each field counts with 4 more bytes, and an omitted column with its default.
+//!
+//! A byte order mark, CRLF and blank lines are accepted, and spaces are part of a text.
+//! An integer column accepts `2.0`, but no other fraction and no exponent.
 
 mod batch;
 mod format;
@@ -46,6 +48,7 @@ struct Collected {
 impl Collected {
     /// Moves the records of `batch` here.
     fn add(&mut self, batch: &mut Batch) -> Outcome<()> {
+        self.bytes += batch.omitted_bytes() as u64;
         if let Some((rows, lines)) = batch.take()? {
             self.bytes += row_bytes(&rows).into_iter().sum::<usize>() as u64;
             self.batches.push(rows);

@@ -194,6 +194,16 @@ pub struct Column {
 }
 
 impl Column {
+    /// About how many bytes the column takes in a row that omits it.
+    pub(crate) fn default_bytes(&self) -> usize {
+        let text = match &self.default {
+            Some(ColumnDefault::Constant(Value::String(text))) => text.len(),
+            Some(ColumnDefault::Constant(Value::Binary(bytes))) => bytes.len(),
+            _ => 0,
+        };
+        self.column_type.to_arrow().primitive_width().unwrap_or(size_of::<i32>()) + text
+    }
+
     /// Its type, as a CREATE TABLE declares it.
     pub fn declared_type(&self) -> String {
         match self.column_type {

@@ -10,7 +10,7 @@ use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
 use crate::protocol::load::Folder;
 use crate::sql::{suggest, to_column};
-use crate::types::{Column, ColumnDefault, ColumnType, Value, encode_key};
+use crate::types::{Column, ColumnType, Value, encode_key};
 
 /// The value of a partition folder whose rows have NULL.
 const NULL_FOLDER: &str = "__HIVE_DEFAULT_PARTITION__";
@@ -117,7 +117,7 @@ impl Mapping {
         }
         mapping.refuse_unknown(table, skips_unknown)?;
         mapping.added_bytes =
-            table.schema.columns().iter().filter(|column| !mapping.has(column)).map(default_bytes).sum();
+            table.schema.columns().iter().filter(|column| !mapping.has(column)).map(Column::default_bytes).sum();
         Ok(mapping)
     }
 
@@ -183,16 +183,6 @@ fn find<'a>(name: &str, table: &'a TableDef) -> Result<Option<&'a Column>> {
         }
         (one, _) => Ok(one),
     }
-}
-
-/// About how many bytes the default of `column` takes.
-fn default_bytes(column: &Column) -> usize {
-    let text = match &column.default {
-        Some(ColumnDefault::Constant(Value::String(text))) => text.len(),
-        Some(ColumnDefault::Constant(Value::Binary(bytes))) => bytes.len(),
-        _ => 0,
-    };
-    column.column_type.to_arrow().primitive_width().unwrap_or(size_of::<i32>()) + text
 }
 
 #[cfg(test)]

@@ -143,7 +143,7 @@ async fn decode(whole: &WholeFile, table: &TableDef, options: &Options) -> Resul
     let room = (options.rpc_frame_bytes / 2).saturating_mul(table.regions.len() as u64);
 
     let mut batches = Vec::new();
-    let mut bytes = 0;
+    let (mut bytes, mut omitted) = (0, 0);
     for batch in source.read(0)? {
         let rows = batch?.rows;
         let before = bytes;
@@ -151,6 +151,12 @@ async fn decode(whole: &WholeFile, table: &TableDef, options: &Options) -> Resul
             as u64;
         if bytes > room {
             let message = format!("file {:?} has more than {room} bytes of rows: send it in pieces", file.name);
+            return Err(Error::invalid(Invalid::OutOfRange, message));
+        }
+        omitted += (rows.num_rows() * source.mapping.added_bytes) as u64;
+        if omitted > options.query_memory_bytes {
+            let message =
+                format!("the columns that file {:?} lacks take too much memory: send it in pieces", file.name);
             return Err(Error::invalid(Invalid::OutOfRange, message));
         }
         // This limit applies to the rows in the file's own types, which can be narrower.

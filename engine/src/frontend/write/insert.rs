@@ -23,6 +23,7 @@ use crate::frontend::ingest::parquet_file::parquet_reader;
 use crate::frontend::ingest::parquet_size::decoded_bytes;
 use crate::frontend::ingest::parquet_values::ParquetValues;
 use crate::frontend::session::Session;
+use crate::options::Options;
 use crate::sql::{Evaluator, Insert, Source, invalid, result_to_column, suggest, to_column};
 use crate::types::{Column, Op, ROW_ID, ViewReads};
 
@@ -150,6 +151,7 @@ impl Session {
         let rows = match &insert.source {
             Source::Values(values) => {
                 let positions = first(positions, values.width(), insert, &table)?;
+                check_omitted(&table, &positions, values.rows(), self.frontend().options())?;
                 let evaluator = self.frontend().planner().evaluator(snapshot.now()).within(deadline.budget());
                 for (at, position) in positions.iter().enumerate() {
                     given[*position] = Some(values.column(at, &columns[*position], &table.name, &evaluator)?);
@@ -160,6 +162,7 @@ impl Session {
                 let (schema, batches) = self.frontend().query(query, &snapshot, Duration::ZERO, deadline).await?;
                 let positions = first(positions, schema.fields().len(), insert, &table)?;
                 let rows = batches.iter().map(RecordBatch::num_rows).sum();
+                check_omitted(&table, &positions, rows, self.frontend().options())?;
                 let frontend = self.frontend().clone();
                 let table = table.clone();
                 let completing = move || {
@@ -307,6 +310,22 @@ fn first(mut positions: Vec<usize>, given: usize, insert: &Insert, table: &Table
         table.name
     );
     Err(Error::invalid(Invalid::Syntax, message))
+}
+
+/// Refuses `rows` that give only the columns at `positions`, if the others would take more memory than a query may.
+fn check_omitted(table: &TableDef, positions: &[usize], rows: usize, options: &Options) -> Result<()> {
+    let columns = table.schema.columns();
+    let given: usize = positions.iter().map(|at| columns[*at].default_bytes()).sum();
+    let bytes = (table.schema.visible_columns().map(Column::default_bytes).sum::<usize>() - given).saturating_mul(rows);
+    if bytes as u64 <= options.query_memory_bytes {
+        return Ok(());
+    }
+    let message = format!(
+        "the omitted columns of {rows} rows take {bytes} bytes, and the limit is {} (query_memory_bytes): insert fewer \
+         rows at a time, or use COPY",
+        options.query_memory_bytes
+    );
+    Err(Error::invalid(Invalid::QueryTooLarge, message))
 }
 
 /// Completes the given columns with the defaults of the others.

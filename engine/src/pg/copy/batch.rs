@@ -12,7 +12,7 @@ use crate::error::{Error, Invalid, Reason};
 use crate::pg::failure::{Failure, Outcome};
 use crate::sql::text::parse_bytea;
 use crate::sql::{folded_name, shown_columns, suggest};
-use crate::types::ColumnType;
+use crate::types::{Column, ColumnType};
 
 pub(super) struct Batch {
     table: String,
@@ -25,6 +25,8 @@ pub(super) struct Batch {
     /// What the next record is.
     header: Header,
     records: Vec<Record>,
+    /// The bytes of the omitted columns, for each row.
+    omitted: usize,
     bytes: usize,
 }
 
@@ -81,6 +83,9 @@ impl Batch {
                 Failure::invalid(Invalid::UnknownColumn, format!("table {} has no column {name:?}{known}", table.name))
             })
         };
+        let given = BTreeSet::from_iter(&names);
+        let omitted = shown_columns(&table.schema).filter(|column| !given.contains(&column.name));
+        let omitted = omitted.map(Column::default_bytes).sum();
         Ok(Batch {
             table: table.name.clone(),
             types: names.iter().map(type_of).collect::<Outcome<_>>()?,
@@ -91,6 +96,7 @@ impl Batch {
             delimiter: format.delimiter,
             header: format.header,
             records: Vec::new(),
+            omitted,
             bytes: 0,
         })
     }
@@ -108,7 +114,12 @@ impl Batch {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.omitted_bytes()
+    }
+
+    /// The bytes that the engine will add to the records, for the columns that the COPY omits.
+    pub(crate) fn omitted_bytes(&self) -> usize {
+        self.records.len() * self.omitted
     }
 
     pub(crate) fn push(&mut self, record: Record) -> Outcome<()> {

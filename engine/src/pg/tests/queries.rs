@@ -212,6 +212,23 @@ async fn copy_tells_null_from_the_empty_string_and_names_a_bad_line() {
 }
 
 #[tokio::test]
+async fn a_write_counts_the_columns_that_it_omits() {
+    let options = Options { write_batch_bytes: 3_000, query_memory_bytes: 1 << 20, ..Cluster::options() };
+    let server = Server::with("127.0.0.1:1", Auth::Auto, options).await.unwrap();
+    let mut client = server.client().await;
+    client.query(&format!("CREATE TABLE t (k INT PRIMARY KEY, s STRING DEFAULT '{}')", "x".repeat(4_000))).await;
+    // A batch has four rows here, and exceeds the size of a write.
+    let copied = client.copy("COPY t (k) FROM STDIN", "1\n2\n3\n4\nfive\n").await;
+    assert_starts(&copied, "G\nE 40003 | [partial] COPY wrote the first ");
+
+    let values = Vec::from_iter((1..=300).map(|k| format!("({k})"))).join(", ");
+    for rows in ["SELECT value FROM generate_series(1, 300)".to_string(), format!("VALUES {values}")] {
+        let answer = client.query(&format!("INSERT INTO t (k) {rows}")).await;
+        assert!(answer.contains("[query_too_large] the omitted columns of 300 rows"), "{answer}");
+    }
+}
+
+#[tokio::test]
 async fn a_result_larger_than_the_memory_limit_reaches_a_slow_client() {
     // One page of the scan fits. The result has 3 MB.
     let options = Options { query_memory_bytes: 1 << 20, write_batch_rows: 100, ..Cluster::options() };
