@@ -58,6 +58,7 @@ use seedbed_io::compute::Threads;
 
 use self::cut::Cutter;
 use self::deadline::Deadline;
+pub use self::ingest::keys::has_lost_digits;
 pub use self::ingest::parquet_file::parquet_reader;
 pub use self::ingest::parquet_size::decoded_bytes;
 pub use self::ingest::parquet_values::ParquetValues;

@@ -16,6 +16,7 @@
 
 mod columns;
 pub(super) mod file_checksum;
+pub(super) mod keys;
 mod pandas;
 pub(super) mod parquet_file;
 pub(super) mod parquet_size;
@@ -42,7 +43,7 @@ use crate::error::{Error, Invalid, Result};
 pub use crate::protocol::load::Folder;
 use crate::protocol::load::{FileProgress, LoadAnswer, LoadRequest, Piece, WholeFile};
 use crate::sql::invalid;
-use crate::types::{ColumnType, MergeMode, TableId, encode_batch};
+use crate::types::{ColumnType, TableId, encode_batch};
 
 /// The most rows of a piece.
 const PIECE_ROWS: u64 = 65_536;
@@ -153,15 +154,15 @@ impl<'a> Loader<'a> {
         Loader { piece_rows: Some(rows.max(1)), ..self }
     }
 
-    /// Refuses more files than the regions remember, if the table would then get some rows twice when the ingest is
-    /// repeated.
+    /// Refuses more files than the regions remember. A repeated ingest would write some of them again, and so bring
+    /// deleted rows back.
     pub fn check_file_count(&self, files: usize) -> Result<()> {
-        if self.table.schema.options().merge_mode != MergeMode::Append || files as u64 <= self.remembered_files {
+        if files as u64 <= self.remembered_files {
             return Ok(());
         }
         let message = format!(
-            "table {} appends rows and remembers only {} files (ingested_files), so an ingest of {files} files could not be \
-             resumed safely; ingest fewer files at a time, or raise the option",
+            "table {} remembers only {} files (ingested_files), so an ingest of {files} files could not be repeated \
+             safely; ingest fewer files at a time, or raise the option",
             self.table.name, self.remembered_files
         );
         Err(Error::invalid(Invalid::OutOfRange, message))

@@ -17,6 +17,7 @@ use parquet::file::reader::ChunkReader;
 
 use super::ParquetFile;
 use super::columns::Mapping;
+use super::keys::to_ingested_column;
 use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
@@ -38,7 +39,7 @@ const DECODED_ROW_BYTES: u64 = 64 * ROW_BYTES as u64;
 /// An open file whose columns match a table.
 pub(super) struct Source<'a, R> {
     file: &'a ParquetFile<R>,
-    table: &'a str,
+    table: &'a TableDef,
     footer: ArrowReaderMetadata,
     values: ParquetValues,
     /// The columns that are read.
@@ -81,7 +82,7 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let values = ParquetValues::of(footer.metadata());
         let columns = ProjectionMask::roots(footer.parquet_schema(), mapping.read.iter().map(|(at, _)| *at));
         let width = row_width(file, &footer, &columns)?;
-        let source = Source { file, table: &table.name, footer, values, columns, width, mapping };
+        let source = Source { file, table, footer, values, columns, width, mapping };
         // Each file of a partitioned data frame has the range of the whole frame.
         if let Some((_, range)) = &source.mapping.counted
             && range.rows() != source.rows()
@@ -139,7 +140,7 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let mut columns = Vec::new();
         for (cells, (at, column)) in given.iter().zip(&self.mapping.read) {
             let cast = |cells: &ArrayRef| {
-                to_column(&self.values.castable(*at, cells, column.column_type)?, column, self.table)
+                to_ingested_column(&self.values.castable(*at, cells, column.column_type)?, column, self.table)
             };
             columns.push(self.cast(cells, first, &cast)?);
         }
@@ -147,12 +148,14 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
             columns.push(take(cell, &UInt32Array::from(vec![0; count]), None).map_err(broken)?);
         }
         if let Some((column, range)) = &self.mapping.counted {
-            columns.push(self.cast(&range.cells(first, count), first, &|cells| to_column(cells, column, self.table))?);
+            columns.push(
+                self.cast(&range.cells(first, count), first, &|cells| to_column(cells, column, &self.table.name))?,
+            );
         }
         for (cells, column) in columns.iter().zip(self.mapping.columns()) {
             if !column.nullable && cells.null_count() > 0 {
                 let row = (0..count).find(|row| cells.is_null(*row)).unwrap_or(0);
-                let what = format!("NULL in column {:?} of table {}, which is NOT NULL", column.name, self.table);
+                let what = format!("NULL in column {:?} of table {}, which is NOT NULL", column.name, self.table.name);
                 return Err(self.in_row(first + row as u64, Invalid::NotNull, &what));
             }
         }

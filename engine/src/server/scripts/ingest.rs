@@ -159,6 +159,31 @@ async fn a_file_that_was_ingested_whole_is_recognised() {
 }
 
 #[tokio::test]
+async fn a_rounded_key_is_refused_and_another_column_is_rounded() {
+    let times = |counts: [i64; 2]| Arc::new(arrow::array::TimestampNanosecondArray::from(counts.to_vec())) as ArrayRef;
+    let world = with_table("(k INT, at TIMESTAMP PRIMARY KEY, seen TIMESTAMP)").await;
+    let fine = file(vec![("k", numbers(1..=2)), ("at", times([1_000, 1_200]))]);
+    let session = world.node.frontend().session();
+    let whole = session.ingest_parquet("t", "b.parquet", fine.content.clone(), WITHIN).await;
+    for refused in [whole, world.ingest(&fine, 10, None).await.0] {
+        assert_eq!(refused.map_err(|err| err.code()), Err("out_of_range"));
+    }
+    let exact = file(vec![("k", numbers(1..=2)), ("at", times([1_000, 2_000])), ("seen", times([1_000, 1_200]))]);
+    assert_eq!(world.ingest(&exact, 10, None).await.0, Ok(2));
+    assert_eq!(world.count().await, "2 | 3");
+}
+
+#[tokio::test]
+async fn no_table_takes_more_files_at_once_than_it_remembers() {
+    let world = with_table("(k INT PRIMARY KEY)").await;
+    let client = Client { node: world.node.clone(), pieces: Mutex::default(), loses: None };
+    let loader = Loader::new(&client, "t", false).await.unwrap();
+    let most = world.node.frontend().options().ingested_files as usize;
+    let checked = [most, most + 1].map(|files| loader.check_file_count(files).map_err(|err| err.code()));
+    assert_eq!(checked, [Ok(()), Err("out_of_range")]);
+}
+
+#[tokio::test]
 async fn a_range_index_of_pandas_gives_its_column() {
     let frame = |stop: i64| {
         let index = format!(r#"{{"kind": "range", "name": "K", "start": 100, "stop": {stop}, "step": 10}}"#);

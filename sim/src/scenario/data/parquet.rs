@@ -3,12 +3,10 @@
 use std::fs::File;
 
 use arrow::array::{Array, ArrayRef, RecordBatch, new_null_array};
-use arrow::compute::kernels::cmp::distinct;
-use arrow::compute::{CastOptions, cast_with_options};
-use arrow::datatypes::{DataType, SchemaRef};
+use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use engine::catalog::TableDef;
-use engine::frontend::{ParquetValues, decoded_bytes, parquet_reader};
+use engine::frontend::{ParquetValues, decoded_bytes, has_lost_digits, parquet_reader};
 use engine::sql::to_column;
 use engine::types::{Column, ColumnType};
 use parquet::arrow::ProjectionMask;
@@ -134,35 +132,6 @@ fn converted(
         Some(row) => Err(wrong(row, format!("the value is NULL, but {} is NOT NULL", column.name))),
         None => Ok(converted),
     }
-}
-
-/// Whether a number or a time has changed in its conversion. A float column takes the nearest value, as it does from text.
-fn has_lost_digits(values: &ArrayRef, converted: &ArrayRef) -> bool {
-    let (from, to) = (values.data_type(), converted.data_type());
-    let is_rounded = from.is_numeric() && (to.is_numeric() || *to == DataType::Boolean) && !to.is_floating();
-    let is_cut = matches!(from, DataType::Timestamp(..)) && to.is_temporal();
-    if from == to || !(is_rounded || is_cut) {
-        return false;
-    }
-
-    let cast = |values: &ArrayRef, to: &DataType| cast_with_options(values, to, &CastOptions::default()).ok();
-    let compared = match from {
-        // A column has no zone, and holds the instant in UTC.
-        DataType::Timestamp(unit, _) if *to != DataType::Date32 => {
-            let plain = DataType::Timestamp(*unit, None);
-            cast(values, &plain).zip(cast(converted, &plain))
-        }
-        // Text gives the float that is nearest to a decimal.
-        _ if from.is_floating() && to.is_numeric() => {
-            Some(values.clone()).zip(cast(converted, &DataType::Utf8).and_then(|texts| cast(&texts, from)))
-        }
-        _ => Some(values.clone()).zip(cast(converted, from)),
-    };
-    // -0.0 is 0.
-    let unsigned = |values: &ArrayRef| datafusion::common::float_semantics::normalize_floats(values);
-    compared.is_some_and(|(one, other)| {
-        distinct(&unsigned(&one), &unsigned(&other)).is_ok_and(|rows| rows.true_count() > 0)
-    })
 }
 
 fn message_of(err: engine::Error) -> String {
