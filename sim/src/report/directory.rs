@@ -1,6 +1,7 @@
 //! The run directory: `target/sim/<run>/` with what a sweep was, and `<scenario>@<seed>/` for each kept seed.
 
 use std::fs;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use seedbed_world::sweep::seeds::Shard;
@@ -15,6 +16,9 @@ use crate::outcome::Outcome;
 use crate::outcome::report::Report;
 use crate::plan::Plan;
 use crate::text::{candidates, printable_line, seconds};
+
+/// The largest report or summary that is read.
+const JSON_BYTES_MAX: u64 = 256 << 20;
 
 /// The directory of one run.
 #[derive(Clone, Debug)]
@@ -257,7 +261,7 @@ impl RunDirectory {
 
 /// What the sweep in `directory` was; none if it is none.
 pub(crate) fn read_run(directory: &Path) -> Option<RunFile> {
-    serde_json::from_str(&fs::read_to_string(directory.join(RUN)).ok()?).ok()
+    read_json(&directory.join(RUN)).ok()
 }
 
 /// The summary of the sweep in `directory`, and its real time in milliseconds.
@@ -276,8 +280,18 @@ pub(crate) fn read_outcome(directory: &Path) -> Option<Outcome> {
 }
 
 fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T, String> {
-    let text = fs::read_to_string(path).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
-    serde_json::from_str(&text).map_err(|err| format!("{}: {err}", path.display()))
+    let bytes = read_within(path, JSON_BYTES_MAX).map_err(|err| format!("{} cannot be read: {err}", path.display()))?;
+    serde_json::from_slice(&bytes).map_err(|err| format!("{}: {err}", path.display()))
+}
+
+/// The bytes of a file. Fails if it has more than `limit`.
+pub(super) fn read_within(path: &Path, limit: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    fs::File::open(path)?.take(limit + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > limit {
+        return Err(io::Error::other(format!("it is larger than the limit of {} MiB", limit >> 20)));
+    }
+    Ok(bytes)
 }
 
 /// A heading, and a line for each page that has waited for a rule. Empty if none has.

@@ -3,9 +3,9 @@
 //! A known failure does not trigger `--fail-fast`, and is not shrunk. `sim merge` uses the list that each shard ran
 //! with.
 
+use std::io;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
-use std::{fs, io};
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -96,10 +96,13 @@ pub(crate) fn cover(entries: &[Entry], scenario: &str, report: &Report) -> bool 
     assign(entries, scenario, report).iter().all(|(_, entry)| entry.is_some())
 }
 
+/// The largest list that is read.
+const BYTES_MAX: u64 = 1 << 20;
+
 /// The entries of the project in `root`. A project without the file has none.
 pub(crate) fn read(root: &Path) -> Result<Vec<Entry>, String> {
     let file = root.join(FILE);
-    match fs::read(&file) {
+    match super::directory::read_within(&file, BYTES_MAX) {
         Ok(bytes) => parse(&encoding_rs::UTF_8.decode(&bytes).0, &near(&file)),
         Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(err) => Err(format!("{} cannot be read: {err}", near(&file))),

@@ -74,4 +74,11 @@ fn failures_are_repeated_until_they_pass() {
     assert_eq!(seeds("--failed --fail-fast --self-test panic@2", 12), [2]);
     assert_eq!(seeds("--failed", 0), [2, 4], "the seed that did not run again is still listed");
     assert!(seeds("--failed", 0).is_empty());
+
+    // A full disk leaves an empty summary, and a killed sweep leaves none.
+    seeds("one --seeds 1..1 --out cut", 0);
+    project.write("cut/summary.json", "");
+    project.sim("run --failed cut", 2);
+    fs::remove_file(project.path("cut/summary.json")).unwrap();
+    project.sim("run --failed cut", 2);
 }

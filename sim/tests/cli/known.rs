@@ -61,6 +61,7 @@ fn a_wrong_list_is_refused_with_its_line() {
         (LIST.replace("2999-01-31", "'01/02/2999'"), ":4: expected the last day"),
         (LIST.replace("until", "# until"), ":1: missing field `until`"),
         (LIST.repeat(2), ":5: an earlier entry"),
+        (format!("{LIST}{}", "#".repeat(1 << 20)), " cannot be read: it is larger than the limit of 1 MiB"),
     ] {
         project.write(FILE, &text);
         for command in ["run one", "check"] {

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use crate::cli::show;
 use crate::outcome::Outcome;
-use crate::report::directory::{read_outcome, read_run};
+use crate::report::directory::{read_outcome, read_run, read_summary};
 use crate::sweep::failed::{self, Failed, Repeat};
 use crate::sweep::project::Project;
 use crate::text::near;
@@ -28,14 +28,16 @@ impl Again {
             None => failed::last_sweep(project).ok_or("no sweep has run here yet; name the directory of one")?,
         };
         let all = failed::read(&sweep)?;
-        if all.is_empty()
-            && let Some(outcome) = read_outcome(&sweep).filter(|outcome| *outcome != Outcome::Pass)
-        {
+        let fault = match read_outcome(&sweep) {
+            Some(Outcome::Pass) => None,
+            Some(outcome) => Some(format!("failed as a whole ({outcome})")),
+            // It was killed, or its disk was full. The list may then lack a failure.
+            None => read_summary(&sweep).is_err().then(|| "has not ended".to_string()),
+        };
+        if let Some(fault) = fault.filter(|_| all.is_empty()) {
             let command = read_run(&sweep).map(|run| format!(": {}", run.command)).unwrap_or_default();
             let sweep = near(&sweep);
-            return Err(format!(
-                "{sweep} failed as a whole ({outcome}), and has no seed to repeat; run it again{command}"
-            ));
+            return Err(format!("{sweep} {fault}, and has no seed to repeat; run it again{command}"));
         }
         let failures: Vec<_> = all.iter().filter_map(|one| Some((one.clone(), one.repeat(project)?))).collect();
 
