@@ -11,11 +11,16 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::to_column;
 use crate::types::{Column, MergeMode};
 
-/// As [`to_column`], for the `cells` of a file.
-pub(in crate::frontend) fn to_ingested_column(cells: &ArrayRef, column: &Column, table: &TableDef) -> Result<ArrayRef> {
-    let converted = to_column(cells, column, &table.name)?;
+/// Checks the cells that a file has `given` for `column`. `castable` has the same cells, ready for [`to_column`].
+pub(in crate::frontend) fn check_key(
+    given: &ArrayRef,
+    castable: &ArrayRef,
+    column: &Column,
+    table: &TableDef,
+) -> Result<()> {
     let is_key = table.schema.key().iter().any(|at| table.schema.columns()[*at].id == column.id);
-    if is_key && table.schema.options().merge_mode != MergeMode::Append && has_lost_digits(cells, &converted) {
+    let merges = is_key && table.schema.options().merge_mode != MergeMode::Append;
+    if merges && has_lost_digits(given, &to_column(castable, column, &table.name)?) {
         let message = format!(
             "key column {:?} of table {} is {}, which would round the file's value and could merge two rows; round the \
              values in the file, or create the column with more digits",
@@ -23,7 +28,7 @@ pub(in crate::frontend) fn to_ingested_column(cells: &ArrayRef, column: &Column,
         );
         return Err(Error::invalid(Invalid::OutOfRange, message));
     }
-    Ok(converted)
+    Ok(())
 }
 
 /// Whether a number or a time has changed in its conversion. A float column takes the nearest value, as it does from text.
@@ -38,7 +43,7 @@ pub fn has_lost_digits(values: &ArrayRef, converted: &ArrayRef) -> bool {
     let cast = |values: &ArrayRef, to: &DataType| cast_with_options(values, to, &CastOptions::default()).ok();
     let compared = match from {
         // A column has no zone, and holds the instant in UTC.
-        DataType::Timestamp(unit, _) if *to != DataType::Date32 => {
+        DataType::Timestamp(unit, _) => {
             let plain = DataType::Timestamp(*unit, None);
             cast(values, &plain).zip(cast(converted, &plain))
         }

@@ -98,7 +98,11 @@ impl ParquetValues {
         let mut columns = Vec::new();
         for (at, (field, cells)) in rows.schema_ref().fields().iter().zip(rows.columns()).enumerate() {
             let cells = match table.schema.visible_column(field.name()) {
-                Some((_, column)) => self.castable(at, cells, column.column_type)?,
+                Some((_, column)) => {
+                    let castable = self.castable(at, cells, column.column_type)?;
+                    super::keys::check_key(cells, &castable, column, table)?;
+                    castable
+                }
                 None => cells.clone(),
             };
             columns.push((field.name(), cells));

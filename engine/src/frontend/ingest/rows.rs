@@ -17,7 +17,7 @@ use parquet::file::reader::ChunkReader;
 
 use super::ParquetFile;
 use super::columns::Mapping;
-use super::keys::to_ingested_column;
+use super::keys::check_key;
 use super::pandas::RangeIndex;
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
@@ -140,7 +140,9 @@ impl<'a, R: ChunkReader + Clone + 'static> Source<'a, R> {
         let mut columns = Vec::new();
         for (cells, (at, column)) in given.iter().zip(&self.mapping.read) {
             let cast = |cells: &ArrayRef| {
-                to_ingested_column(&self.values.castable(*at, cells, column.column_type)?, column, self.table)
+                let castable = self.values.castable(*at, cells, column.column_type)?;
+                check_key(cells, &castable, column, self.table)?;
+                to_column(&castable, column, &self.table.name)
             };
             columns.push(self.cast(cells, first, &cast)?);
         }

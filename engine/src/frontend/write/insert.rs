@@ -19,7 +19,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::frontend::ddl::view::refuse_view;
 use crate::frontend::deadline::Deadline;
 use crate::frontend::ingest::file_checksum::IngestedFile;
-use crate::frontend::ingest::keys::to_ingested_column;
+use crate::frontend::ingest::keys::check_key;
 use crate::frontend::ingest::parquet_file::parquet_reader;
 use crate::frontend::ingest::parquet_size::decoded_bytes;
 use crate::frontend::ingest::parquet_values::ParquetValues;
@@ -112,10 +112,10 @@ impl Session {
         let mut given = vec![None; table.schema.columns().len()];
         for (at, cells) in positions.iter().zip(batch.columns()) {
             let column = &table.schema.columns()[*at];
-            given[*at] = Some(match file {
-                Some(_) => to_ingested_column(cells, column, &table)?,
-                None => to_column(cells, column, &table.name)?,
-            });
+            if file.is_some() {
+                check_key(cells, cells, column, &table)?;
+            }
+            given[*at] = Some(to_column(cells, column, &table.name)?);
         }
         // Each region remembers the file, so a row must go to the same region in every attempt. A default could change
         // that.

@@ -174,6 +174,20 @@ async fn a_rounded_key_is_refused_and_another_column_is_rounded() {
 }
 
 #[tokio::test]
+async fn a_key_of_another_kind_is_refused_only_if_it_changes() {
+    use arrow::array::{Float64Array, TimestampMicrosecondArray};
+    let float = |value: f64| Arc::new(Float64Array::from(vec![value])) as ArrayRef;
+    let hour = |hour: i64| TimestampMicrosecondArray::from(vec![hour * 3_600_000_000]).with_timezone("Europe/Berlin");
+    let time = |at: i64| Arc::new(hour(at)) as ArrayRef;
+    for (of, rounded, exact) in [("DECIMAL(5, 2)", float(1.231), float(1.23)), ("DATE", time(25), time(24))] {
+        let world = with_table(&format!("(k {of} PRIMARY KEY)")).await;
+        let refused = world.ingest(&file(vec![("k", rounded)]), 10, None).await.0;
+        assert_eq!(refused.map_err(|err| err.code()), Err("out_of_range"), "{of}");
+        assert_eq!(world.ingest(&file(vec![("k", exact)]), 10, None).await.0, Ok(1), "{of}");
+    }
+}
+
+#[tokio::test]
 async fn no_table_takes_more_files_at_once_than_it_remembers() {
     let world = with_table("(k INT PRIMARY KEY)").await;
     let client = Client { node: world.node.clone(), pieces: Mutex::default(), loses: None };

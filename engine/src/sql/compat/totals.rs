@@ -58,7 +58,7 @@ pub(super) fn with_join_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
         let node = match node {
             LogicalPlan::Aggregate(of) if loses_total => {
                 let mut groups = of.group_expr;
-                groups.extend(join_keys(&of.input)?.unwrap_or_default());
+                groups.extend(join_keys(&of.input).unwrap_or_default());
                 LogicalPlan::Aggregate(Aggregate::try_new(of.input, groups, of.aggr_expr)?)
             }
             node @ LogicalPlan::Window(_) => node.recompute_schema()?,
@@ -69,27 +69,21 @@ pub(super) fn with_join_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     .data()
 }
 
-/// The columns of `rows` that must equal outer ones. None: another condition names an outer column too.
-fn join_keys(rows: &LogicalPlan) -> Result<Option<Vec<Expr>>> {
+/// The columns that the WHERE of `rows` equates with outer ones. None: it also compares them in another way.
+///
+/// A deeper condition does not count. Its column may only be a namesake, or its outer column that of a LATERAL in `rows`.
+fn join_keys(rows: &LogicalPlan) -> Option<Vec<Expr>> {
+    let LogicalPlan::Filter(filter) = rows else { return None };
     let key = |inner: &Expr, outer: &Expr| {
         let inner = if let Expr::Cast(Cast { expr, .. }) = inner { expr.as_ref() } else { inner };
-        let is_key = inner.try_as_col().is_some_and(|column| rows.schema().has_column(column));
-        (is_key && outer.column_refs().is_empty()).then(|| inner.clone())
+        (matches!(inner, Expr::Column(_)) && outer.column_refs().is_empty()).then(|| inner.clone())
     };
-    let mut keys = Vec::new();
-    rows.apply(|node| {
-        if let LogicalPlan::Filter(filter) = node {
-            let links = split_conjunction(&filter.predicate).into_iter().filter(|link| link.contains_outer());
-            keys.extend(links.filter(|link| !link.column_refs().is_empty()).map(|link| match link {
-                Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => {
-                    key(left, right).or_else(|| key(right, left))
-                }
-                _ => None,
-            }));
-        }
-        Ok(TreeNodeRecursion::Continue)
-    })?;
-    Ok(keys.into_iter().collect())
+    let links = split_conjunction(&filter.predicate).into_iter();
+    let keys = links.filter(|link| link.contains_outer() && !link.column_refs().is_empty()).map(|link| match link {
+        Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) => key(left, right).or_else(|| key(right, left)),
+        _ => None,
+    });
+    keys.collect()
 }
 
 /// The number of empty grouping sets, if `plan` aggregates correlated rows.

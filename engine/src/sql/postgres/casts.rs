@@ -23,6 +23,9 @@ pub(super) const WRITTEN: &str = "written";
 /// That name if the type is a TIMESTAMP or a NUMERIC without a precision.
 pub(super) const PLAIN: &str = "plain";
 
+/// That name if the type is CHAR, which has one letter.
+pub(super) const LETTER: &str = "letter";
+
 #[derive(Debug)]
 pub(in crate::sql) struct CastTypes(pub PlanVersion);
 
@@ -39,6 +42,9 @@ impl TypePlanner for CastTypes {
                     Ok(DataType::Timestamp(unit, _)) => instant(unit),
                     _ => return Ok(None),
                 }
+            }
+            (Char(None), _) if self.0.has_listed_types() => {
+                return Ok(Some(Arc::new(Field::new(LETTER, DataType::Utf8, true))));
             }
             (_, Ok(of)) => of.to_arrow(),
             _ if is_text(written) => DataType::Utf8,
@@ -78,7 +84,7 @@ fn is_computed(written: &ast::DataType) -> bool {
         // Later steps check their sizes.
         Decimal(_) | Numeric(_) | Float(_) | Char(_) | Varchar(_) | Nvarchar(None) => true,
         // A width of MySQL changes no value.
-        TinyInt(_) | SmallInt(_) | Int(_) | Integer(_) | BigInt(_) => true,
+        TinyInt(_) | SmallInt(_) | Int(_) | Integer(_) | BigInt(_) | Int2(_) | Int4(_) | Int8(_) => true,
         TinyIntUnsigned(_) | SmallIntUnsigned(_) | IntUnsigned(_) | IntegerUnsigned(_) | BigIntUnsigned(_) => true,
         _ => false,
     }

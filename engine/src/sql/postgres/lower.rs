@@ -19,6 +19,8 @@ use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
+use datafusion::functions::string::expr_fn::rtrim;
+use datafusion::functions::unicode::expr_fn::left;
 use datafusion::logical_expr::expr::{Cast, TryCast};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, WindowFunctionDefinition, lit};
@@ -28,7 +30,7 @@ use datafusion::scalar::ScalarValue;
 pub(in crate::sql) use self::functions::lenient;
 pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, unified_inputs};
 pub(in crate::sql) use self::operators::LongProducts;
-use super::casts::PLAIN;
+use super::casts::{LETTER, PLAIN};
 use super::zone::is_utc;
 use crate::catalog::PlanVersion;
 use crate::sql::compat::exact::{constant, unsupported};
@@ -71,6 +73,10 @@ impl Lowering<'_> {
         match expr {
             Expr::BinaryExpr(binary) => return self.operator(binary),
             Expr::ScalarFunction(call) => return self.function(call),
+            // A space at the end of a CHAR does not count.
+            Expr::Cast(Cast { expr, field }) | Expr::TryCast(TryCast { expr, field }) if field.name() == LETTER => {
+                return Ok(Some(rtrim(vec![left(self.text(take(expr))?, lit(1_i64))])));
+            }
             Expr::Cast(cast) => return self.cast(cast),
             Expr::TryCast(TryCast { expr, field }) if differs(&self.type_of(expr), field.data_type()) => {
                 return Ok(Some(Op::ConvertOrNull.call(field.data_type().clone(), vec![take(expr)])));

@@ -12,7 +12,7 @@
 //! | `a ^ b` | [`power(a, b)`](super::precedence) |
 //! | `1e3` | `1000.`, or a DOUBLE if no DECIMAL can hold it |
 //! | `date_part(..)` | `CAST(extract(..) AS DOUBLE)` |
-//! | `x::CHAR` | `left(x::TEXT, 1)` |
+//! | `CHAR 'ab'` | `TEXT 'ab'`, because only a CAST gives CHAR the length 1 |
 //!
 //! A stored view is rewritten at each open. So a change of a query that already has a plan needs a new plan version.
 
@@ -91,10 +91,9 @@ impl VisitorMut for Speller {
             *expr = cast(take(expr), DataType::DoublePrecision);
         }
         if self.version.has_listed_types()
-            && let Expr::Cast { data_type: to @ DataType::Char(None), .. } = expr
+            && let Expr::TypedString(TypedString { data_type: of @ DataType::Char(None), .. }) = expr
         {
-            *to = DataType::Text;
-            *expr = call("left", [take(expr), Expr::value(Value::Number("1".into(), false))]);
+            *of = DataType::Text;
         }
         ControlFlow::Continue(())
     }
