@@ -188,7 +188,7 @@ fn generated(project: &Project, seed: u64) -> Trial {
 /// whether it has one.
 fn seeds(project: &Project, scenario: &Scenario) -> Vec<(u64, bool)> {
     let has_fill = |seed| Kind::Fill.path(&project.snapshots(), scenario, seed).is_some_and(|file| file.is_file());
-    let pinned = if scenario.seeds.is_empty() { &[1] } else { scenario.seeds.as_slice() };
+    let pinned = if scenario.seeds.is_empty() { &BTreeSet::from([1]) } else { &scenario.seeds };
     let mut seeds = Vec::from_iter(pinned.iter().map(|seed| (*seed, has_fill(*seed))));
     let mut covered = BTreeSet::from_iter(pinned.iter().map(|seed| scenario.cell_name(*seed)));
     for seed in 1..=scenario.cells.len() as u64 {

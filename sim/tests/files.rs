@@ -109,7 +109,8 @@ fn save(root: &Path, name: &str) -> Outcome<()> {
         files.push(writer.finish()?);
     }
 
-    let definition = Definition { name: "t".into(), statement: "CREATE TABLE t (v TEXT)".into(), placed: None };
+    let definition =
+        Definition { name: "t".into(), statement: "CREATE TABLE t (v TEXT)".into(), placed: None, plan_version: None };
     let manifest = Manifest {
         format: FORMAT,
         cluster: name.into(),

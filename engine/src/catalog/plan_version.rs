@@ -14,7 +14,7 @@ use std::fmt;
 
 /// Numbers the meaning of a view's query. It goes up when a fix changes the rows that a stored view computes, or their
 /// layout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PlanVersion(pub u32);
 
 impl PlanVersion {
@@ -178,6 +178,31 @@ impl PlanVersion {
 
     /// A table whose name ends with `()` is not taken for a series.
     pub(crate) fn tells_tables_from_series(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// An integer constant is an INT if it fits one.
+    pub(crate) fn has_int_constants(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// Intervals compare by their length, and a sum of differences of times keeps its days and hours apart.
+    pub(crate) fn measures_intervals(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// A view's column that stores an instant is an instant for its readers.
+    pub(crate) fn keeps_instants(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// A column of INTERSECT or EXCEPT has the common type of both sides. USING is refused where that would matter.
+    pub(crate) fn unifies_keys(self) -> bool {
+        self.0 >= 16
+    }
+
+    /// A sum of finite floats fails if it is not finite.
+    pub fn checks_float_sums(self) -> bool {
         self.0 >= 16
     }
 

@@ -69,6 +69,8 @@ pub use self::route::partition::split;
 pub use self::session::Session;
 pub(crate) use self::session::admission::{Admission, Pass, interruption};
 use self::session::users::{Login, UserCache};
+pub(crate) use self::write::budget::Collecting;
+use self::write::budget::WriteBudget;
 use crate::catalog::RegionDef;
 use crate::clock::Clock;
 use crate::error::Result;
@@ -112,6 +114,7 @@ struct Shared {
     options: Arc<Options>,
     /// The memory pool of all queries.
     memory: Arc<GreedyMemoryPool>,
+    writes: WriteBudget,
     /// The names of the brokers in the node's configuration. None: the frontend is a client's, and does not know them.
     brokers: Option<Vec<String>>,
     users: UserCache,
@@ -144,6 +147,7 @@ impl Frontend {
             planner,
             programs: Default::default(),
             clock,
+            writes: WriteBudget::new(&options),
             options,
             memory,
             brokers: None,

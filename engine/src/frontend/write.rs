@@ -5,6 +5,7 @@
 //!
 //! [`Options::atomic_bytes`]: crate::options::Options::atomic_bytes
 
+pub(super) mod budget;
 pub(super) mod change;
 pub(super) mod contention;
 pub(super) mod insert;

@@ -238,6 +238,8 @@ pub enum Reshape {
     },
     /// Record that a node has answered, although its removal said that it had stopped.
     Returned(NodeId),
+    /// Begin to record which tables grow with the cluster.
+    Follow,
 }
 
 /// Cluster-wide limits.

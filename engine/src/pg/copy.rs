@@ -3,7 +3,8 @@
 //! COPY FROM is one write, up to `write_batch_bytes` of text. There is no transaction around the writes of a larger
 //! one. Its error says how many rows were written.
 //!
-//! In that size, each field counts with 4 more bytes, and an omitted column with its default.
+//! In that size, each field counts with 4 more bytes, and an omitted column with its default. The rows that are
+//! not written yet count in the node's budget (`frontend::write::budget`).
 //!
 //! A byte order mark, CRLF and blank lines are accepted, and spaces are part of a text.
 //! An integer column accepts `2.0`, but no other fraction and no exponent.
@@ -25,11 +26,13 @@ use self::batch::Batch;
 use self::format::{Format, Header};
 use self::reader::Reader;
 pub(super) use self::statement::{Copy, parse};
+use super::cancel::cancelled;
 use super::connection::Connection;
 use super::failure::{Failure, OUTCOME_UNKNOWN, Outcome};
 use super::wire::Incoming;
 use crate::access::Role;
 use crate::error::{Error, Invalid};
+use crate::frontend::Collecting;
 use crate::sql::Statement;
 use crate::types::row_bytes;
 
@@ -43,6 +46,7 @@ struct Collected {
     /// The line of each row.
     lines: Vec<u64>,
     bytes: u64,
+    share: Collecting,
 }
 
 impl Collected {
@@ -131,6 +135,7 @@ impl Connection<'_> {
                                 *written += self.write(batch.table(), std::mem::take(&mut collected)).await?;
                             }
                         }
+                        self.reserve(&mut collected, batch.bytes() + reader.pending_bytes()).await?;
                     }
                 }
                 Incoming::Message(Frontend::CopyDone(_)) => {
@@ -153,7 +158,17 @@ impl Connection<'_> {
         }
     }
 
-    async fn write(&mut self, table: &str, Collected { batches, lines, .. }: Collected) -> Outcome<u64> {
+    /// Waits until the node has memory for the `collected` rows, and for `more` bytes of input.
+    async fn reserve(&mut self, collected: &mut Collected, more: usize) -> Outcome<()> {
+        let bytes = collected.bytes as usize + size_of_val(&collected.lines[..]) + more;
+        if !collected.share.covers(bytes) {
+            let growing = collected.share.grow(self.session.frontend(), bytes, self.settings.timeout());
+            self.cancel.unless_requested(growing).await.ok_or_else(cancelled)??;
+        }
+        Ok(())
+    }
+
+    async fn write(&mut self, table: &str, Collected { batches, lines, share: _share, .. }: Collected) -> Outcome<u64> {
         let Some(first) = batches.first() else { return Ok(0) };
         // A column is nullable only in the batches in which it has a NULL.
         let fields = first.schema_ref().fields().iter().map(|field| field.as_ref().clone().with_nullable(true));

@@ -65,7 +65,7 @@ enum Described {
     Portal(Vec<Column>),
     Statement {
         columns: Vec<Column>,
-        /// The columns of the last execution. They can differ, because an integer parameter becomes a BIGINT literal.
+        /// The columns of the last execution. They can differ, because a `smallint` becomes an INT literal.
         executed: Vec<Column>,
     },
 }

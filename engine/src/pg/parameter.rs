@@ -2,6 +2,7 @@
 //!
 //! Integers and texts become plain literals, so a prepared statement takes the same fast paths as one with
 //! constants. The type of a constant follows from that of its parameter, so that all executions have the same columns.
+//! So a `bigint` becomes a long literal such as `7L`, which is a BIGINT however small it is.
 //!
 //! A `numeric` is a DECIMAL even if it is whole. If the statement takes no DECIMAL there, as in `round(x, $1)`, all its
 //! whole `numeric` parameters become integers. A binary infinity is the start of the year 1 or the end of 9999, because
@@ -53,7 +54,7 @@ impl Parameter {
         match WireType::from_oid(self.oid).filter(|_| is_typed) {
             None | Some(Text | Uuid) => vec![null],
             Some(Date | Time) if !self.is_declared => vec![null],
-            Some(Int2 | Int4) => cast(null, Int8.sql()),
+            Some(Int2) => cast(null, Int4.sql()),
             Some(Numeric) => cast(null, "DECIMAL(1, 0)"),
             Some(of) => cast(null, of.sql()),
         }
@@ -205,7 +206,8 @@ fn number(of: WireType, text: &str) -> Option<Constant> {
         return Some(cast(Token::SingleQuotedString(text.to_string()), to));
     }
     let sign = text.starts_with('-').then_some(Token::Minus);
-    Some(sign.into_iter().chain([Token::Number(digits.to_string(), false)]).collect())
+    let is_long = !matches!(of, WireType::Int2 | WireType::Int4) && digits.bytes().all(|byte| byte.is_ascii_digit());
+    Some(sign.into_iter().chain([Token::Number(digits.to_string(), is_long)]).collect())
 }
 
 /// The text form of a value in binary form.

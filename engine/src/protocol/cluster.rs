@@ -36,6 +36,8 @@ pub struct ClusterStatus {
     pub(crate) waits_for: Option<String>,
     /// Only in the answer to `Request::ClusterHealth`.
     pub(crate) health: Option<HealthStatus>,
+    /// The tables and views that grow to three replicas with the cluster.
+    pub following: Vec<TableId>,
 }
 
 /// Meta's view of health.

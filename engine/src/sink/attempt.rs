@@ -21,7 +21,7 @@ use super::topic::{Cursor, Extent, Origin, Topic, Unreadable};
 use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::kafka::{Message, Metadata};
-use crate::protocol::sink::{Due, Ledger, Ship};
+use crate::protocol::sink::{Due, Ledger, Ship, Tail};
 use crate::source::reports::busy;
 use crate::types::{Attempt, Lineage, Tenure};
 
@@ -89,6 +89,11 @@ impl Leader<'_> {
         if after.is_none() && was.attempt.is_some() {
             let due = (0..found.leaders.len() as u32).map(|partition| (partition, Due::Refill)).collect();
             self.log(Ship::note(Ledger { due, ..Ledger::default() })).await?;
+        }
+        // A dropped sink's late batch can reach each partition that this sink has not written to.
+        if was.attempt.is_none() && is.inherited.contains_key(&producer) && is.has_topic_alone(self.sink) {
+            let tails = (0..partitions).map(|partition| (partition, Tail::at(0, None, false))).collect();
+            self.log(Ship::note(Ledger { tails, ..Ledger::default() })).await?;
         }
         if after.is_some() && !self.region.custody().has_claims {
             self.claim_all().await.map_err(|err| self.region.noticed(err))?;

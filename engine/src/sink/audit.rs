@@ -92,7 +92,11 @@ impl Audit {
     ) -> Result<Audit> {
         let extents = topic.extents(found, &tasks.keys().copied().collect(), ledger).await?;
         // After the ends, so that a second sink with a message before them is known.
-        let lineage = leader.sinks.frontend.lineage(leader.table, Some(attempt)).await?;
+        let mut lineage = leader.sinks.frontend.lineage(leader.table, Some(attempt)).await?;
+        if lineage.has_topic_alone(leader.sink) {
+            // The topic was empty, so each message of an inherited epoch is from a dropped sink's late batch.
+            lineage.inherited.clear();
+        }
 
         // An old tail may be the only evidence of a loss.
         extents
@@ -102,7 +106,7 @@ impl Audit {
         leader.log_doubts(ledger).await?;
         ledger.due.clear();
         let due = leader.region.ledger().due;
-        let may_sweep = leader.sink.sweeps && !leader.sink.reuses_topic && !lineage.is_shared;
+        let may_sweep = leader.sink.sweeps && lineage.has_topic_alone(leader.sink);
         let swept = if may_sweep { bound_sweep(leader, &extents, &due).await? } else { BTreeMap::new() };
 
         let done = leader.region.shipping().done;

@@ -70,6 +70,11 @@ fn classify(err: &DataFusionError) -> Error {
         {
             Error::invalid(Invalid::Evaluation, why)
         }
+        DataFusionError::Plan(message) if message.starts_with("Recursive CTE") => {
+            let message =
+                "a column whose type changes in WITH RECURSIVE is not supported; CAST it to one type in both parts";
+            Error::invalid(Invalid::Unsupported, message)
+        }
         DataFusionError::Plan(message) => match plan(message) {
             Invalid::WrongType => {
                 let line = first_line(message);

@@ -414,7 +414,7 @@ fn is_constant(expr: &Expr) -> bool {
 
 fn integer(expr: &Expr) -> Option<i128> {
     let digits = |expr: &Expr| match expr {
-        Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. }) => digits.parse::<u64>().ok(),
+        Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), .. }) => digits.parse::<u64>().ok(),
         _ => None,
     };
     match expr {

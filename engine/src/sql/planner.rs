@@ -96,6 +96,11 @@ impl Planner {
         Planner::of_version(PlanVersion::CURRENT)
     }
 
+    /// The version whose meaning it gives to queries.
+    pub fn version(&self) -> PlanVersion {
+        self.version
+    }
+
     /// Gives a query the meaning that it has in a view of `version`.
     pub(crate) fn of_version(version: PlanVersion) -> Planner {
         Planner { base: shared_session(version, false), version, constant_bytes: None, table_columns: u64::MAX }

@@ -7,6 +7,7 @@
 //! | `lower` | gives planned expressions PostgreSQL's types and values |
 //! | `casts` | the types that a CAST can name |
 //! | `groups` | GROUP BY a primary key |
+//! | `interval_sums` | `sum` and `avg` of intervals |
 //! | `series` | the arguments of `generate_series` |
 //! | `zone` | AT TIME ZONE |
 //! | `earlier_instants` | the same in views of the plan versions 12 and 13 |
@@ -19,6 +20,7 @@ pub(super) mod casts;
 mod earlier_instants;
 pub(super) mod functions;
 pub(super) mod groups;
+mod interval_sums;
 pub(super) mod lower;
 mod precedence;
 pub(super) mod series;

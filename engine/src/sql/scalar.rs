@@ -5,6 +5,7 @@
 //! | `convert` | casts, for queries and for writes |
 //! | `decimal` | quotients and rounding of DECIMALs, and the types of their results |
 //! | `float` | arithmetic and functions that fail where the result is not finite |
+//! | `interval` | lengths and quotients of intervals |
 //! | `time` | fields of times, and times from text or seconds |
 //!
 //! A plan calls them through one function, [`Kernel`]. [`lower`](super::postgres::lower) puts those calls into the plan.
@@ -13,6 +14,7 @@
 pub(super) mod convert;
 pub(super) mod decimal;
 pub(super) mod float;
+pub(super) mod interval;
 pub(super) mod time;
 
 use std::mem::take;
@@ -60,6 +62,12 @@ pub(super) enum Op {
     Zone,
     /// The text whose UTF-8 bytes are given.
     Decode,
+    /// Of an interval or a difference of times.
+    Length,
+    /// `greatest` or `least` of intervals.
+    Extreme {
+        is_longest: bool,
+    },
 }
 
 /// A call of an [`Op`] with a fixed result type. It converts its arguments itself, so no later rewrite changes its meaning.
@@ -103,6 +111,8 @@ impl Op {
             }
             (Op::Zone, [zones, times]) => time::at_zone(zones, times, returns),
             (Op::Decode, [bytes, encodings]) => convert::decode(bytes, encodings),
+            (Op::Length, [spans]) => interval::lengths(spans),
+            (Op::Extreme { is_longest }, spans) => interval::extremes(spans, is_longest),
             _ => {
                 Err(refused(Invalid::WrongType, format!("{} does not take {} arguments", self.name(), arguments.len())))
             }
@@ -128,6 +138,9 @@ impl Op {
             Op::ParseTime => "parse_time",
             Op::Zone => "at_time_zone",
             Op::Decode => "convert_from",
+            Op::Length => "interval_length",
+            Op::Extreme { is_longest: true } => "longest",
+            Op::Extreme { is_longest: false } => "shortest",
         }
     }
 }

@@ -9,7 +9,7 @@ use super::definition::name_list;
 use super::parser::{column_list, query_of_text};
 use super::source::check_topic;
 use super::{CreateView, Evaluator, quote_name, row_key, suggest};
-use crate::catalog::{CreateTable, TableDef, columns};
+use crate::catalog::{CreateTable, PlanVersion, TableDef, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Gap, SinkDef};
 
@@ -110,6 +110,7 @@ impl CreateSink {
             partition: None,
             options: self.view_options(),
             query: query_of_text(&first_of_each_key(feeder, &sink.key))?,
+            versions: &[PlanVersion::CURRENT],
         };
         let table = view.resolve(&[(feeder.name.clone(), feeder.clone())].into(), evaluator)?;
         Ok(CreateTable { schema: table.schema.with_sink(sink), ..table })

@@ -15,6 +15,7 @@ mod resolve;
 mod restate;
 mod rewrite;
 mod stages;
+mod stored;
 #[cfg(test)]
 mod tests;
 mod top;
@@ -27,6 +28,7 @@ use arrow::compute::SortOptions;
 use datafusion::common::DFSchema;
 use datafusion::logical_expr::Expr;
 
+use crate::catalog::PlanVersion;
 use crate::types::ColumnType;
 
 pub(crate) use explain::explain;
@@ -137,8 +139,8 @@ pub struct Call {
     pub input_type: ColumnType,
     /// The type of the result.
     pub output_type: ColumnType,
-    /// Whether an average of DECIMALs is rounded. Earlier plan versions cut it off.
-    pub rounds: bool,
+    /// It decides how an average of DECIMALs is rounded, and whether a sum of floats can overflow.
+    pub version: PlanVersion,
 }
 
 /// What an aggregate computes.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, Field, Schema as ArrowSchema, SchemaRef, TimeUnit as ArrowTimeUnit};
+use arrow::datatypes::{DataType, Field, Metadata, Schema as ArrowSchema, SchemaRef, TimeUnit as ArrowTimeUnit};
 use serde::{Deserialize, Serialize};
 
 use super::alter::AlterError;
@@ -325,6 +325,9 @@ pub(crate) fn key_column(at: usize) -> String {
 /// The hidden row key of a table that has neither a PRIMARY KEY nor a TIME INDEX. The frontend assigns its values.
 pub(crate) const ROW_ID: &str = "__row_id";
 
+/// The key in the metadata of a field that [holds instants](Schema::marked).
+pub(crate) const INSTANT: &str = "instant";
+
 /// The type of [`ROW_ID`].
 pub(crate) const ROW_ID_TYPE: ColumnType = ColumnType::Decimal { precision: 38, scale: 0 };
 
@@ -503,7 +506,23 @@ impl Schema {
 
     pub(crate) fn with_sink(mut self, sink: SinkDef) -> Schema {
         self.options.sink = Some(sink);
+        self.options.instants.clear();
         self
+    }
+
+    /// The same view, whose columns at these positions hold instants. Each is stored as its time in UTC.
+    pub(crate) fn with_instants(mut self, positions: &[usize]) -> Schema {
+        self.options.instants = positions.iter().map(|at| self.columns[*at].id).collect();
+        self
+    }
+
+    /// The `field` of a column as the planner needs it: with the mark [`INSTANT`] if it holds instants.
+    pub fn marked(&self, field: Field) -> Field {
+        let instants = &self.options.instants;
+        if instants.is_empty() || self.column(field.name()).is_none_or(|(_, column)| !instants.contains(&column.id)) {
+            return field;
+        }
+        field.with_metadata(Metadata::from([(INSTANT, "")]))
     }
 
     pub(super) fn control_source(&mut self, control: SourceControl) -> Result<(), AlterError> {

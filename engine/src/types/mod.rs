@@ -25,7 +25,7 @@ pub use batch::{decode_batch, encode_batch, row_bytes, with_one_nan};
 pub use column::{
     Column, ColumnDefault, ColumnId, ColumnType, IndexDef, PLAIN_NUMERIC, Schema, TimeUnit, index_column,
 };
-pub(crate) use column::{ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
+pub(crate) use column::{INSTANT, ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FeederLeg, FillPosition, LegId};
 pub use id::{

@@ -1,7 +1,10 @@
 //! The stored form of a table's options, and of its source or sink.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
+use super::ColumnId;
 use super::options::{MergeMode, TableOptions};
 use super::sink::{FormerKeyTypes, Heritage, Refill, Replacement, SinkDef};
 use super::source::{Reading, SourceControl, SourceDef, StartAt};
@@ -15,6 +18,8 @@ pub(super) struct Settings {
     pub reading: Reading,
     pub sink: Option<SinkDef>,
     pub replacement: Option<Box<Replacement>>,
+    /// The columns that hold instants. Only a view that is no sink has any.
+    pub instants: BTreeSet<ColumnId>,
 }
 
 impl Settings {
@@ -67,6 +72,7 @@ enum StoredMode {
     Replacement(MergeMode, Box<Replacement>),
     SinkWith(SinkDef, Box<SinkExtras>),
     LenientSink { sink: SinkDef, extras: Box<SinkExtras>, accepts_duplicates: bool, sweeps: bool },
+    ViewWithInstants(BTreeSet<ColumnId>),
 }
 
 /// What the bytes of a [`SinkDef`] lack, as of format 15.
@@ -107,11 +113,12 @@ impl StoredMode {
 }
 
 impl From<Settings> for StoredOptions {
-    fn from(Settings { options, source, reading, sink, replacement }: Settings) -> StoredOptions {
+    fn from(Settings { options, source, reading, sink, replacement, instants }: Settings) -> StoredOptions {
         let merge_mode = match (options.merge_mode, source, replacement) {
             (mode, Some(source), _) if reading == Reading::default() => StoredMode::Source(mode, source),
             (mode, Some(source), _) => StoredMode::SourceWith(mode, source, reading),
             (mode, None, Some(replacement)) => StoredMode::Replacement(mode, replacement),
+            (MergeMode::LastRow, None, None) if !instants.is_empty() => StoredMode::ViewWithInstants(instants),
             (MergeMode::LastRow, None, None) => sink.map_or(StoredMode::LastRow, StoredMode::of_sink),
             (MergeMode::LastNonNull, None, None) => StoredMode::LastNonNull,
             (MergeMode::Append, None, None) => StoredMode::Append,
@@ -146,8 +153,11 @@ impl From<StoredOptions> for Settings {
             _ => None,
         };
         let replacement = if let StoredMode::Replacement(_, it) = &stored.merge_mode { Some(it.clone()) } else { None };
+        let instants =
+            if let StoredMode::ViewWithInstants(ids) = &stored.merge_mode { ids.clone() } else { BTreeSet::new() };
         let (merge_mode, source) = match stored.merge_mode {
             StoredMode::LastRow
+            | StoredMode::ViewWithInstants(_)
             | StoredMode::Sink(_)
             | StoredMode::RefilledSink(..)
             | StoredMode::HeirSink(..)
@@ -168,6 +178,6 @@ impl From<StoredOptions> for Settings {
             memtable_bytes: stored.memtable_bytes,
             flush_interval_ms: stored.flush_interval_ms,
         };
-        Settings { options, source, reading, sink, replacement }
+        Settings { options, source, reading, sink, replacement, instants }
     }
 }

@@ -170,6 +170,11 @@ impl Lineage {
         self.producers.insert(attempt.producer);
     }
 
+    /// Whether no key of an earlier producer or of a second sink has to stay in the topic.
+    pub(crate) fn has_topic_alone(&self, sink: &SinkDef) -> bool {
+        !sink.reuses_topic && !self.is_shared
+    }
+
     /// Whether the sink has sent the batches of this producer id and epoch.
     pub(crate) fn owns(&self, (producer, epoch): (i64, i16)) -> bool {
         self.producers.contains(&producer) && self.inherited.get(&producer).is_none_or(|first| *first <= epoch)

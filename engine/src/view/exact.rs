@@ -70,6 +70,11 @@ impl ExactSum {
         self.nans < 0 || self.above < 0 || self.below < 0
     }
 
+    /// Whether one of the terms is infinite.
+    pub(crate) fn has_infinity(&self) -> bool {
+        (self.above, self.below) != (0, 0)
+    }
+
     /// The DOUBLE that is nearest to the sum, of two the even one. One that is too large for a DOUBLE is infinite,
     /// though not for ever: what is added and taken away later counts from the sum itself. Zero is 0.0, also where
     /// there are only -0.0, as DataFusion has it. NaN is always the same one.

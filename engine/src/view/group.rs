@@ -235,7 +235,7 @@ impl Known {
                 Function::Avg => average(total, *count, call),
                 Function::BoolAnd => Ok(Value::Boolean(*total == Total::Whole(i256::from(*count)))),
                 Function::BoolOr => Ok(Value::Boolean(!total.is_zero())),
-                Function::Sum => sum(total, call.output_type),
+                Function::Sum => sum(total, call),
                 Function::Count
                 | Function::Min
                 | Function::Max
@@ -355,10 +355,11 @@ fn value(bytes: &[u8], call: &Call) -> Result<Value, String> {
     Ok(values.remove(0))
 }
 
-fn sum(total: &Total, output_type: ColumnType) -> Result<Value, String> {
+fn sum(total: &Total, call: &Call) -> Result<Value, String> {
+    let output_type = call.output_type;
     let total = match total {
         Total::Whole(total) => *total,
-        Total::Float(total) => return Ok(Value::Float(total.value())),
+        Total::Float(total) => return float_sum(total, call).map(Value::Float),
     };
     let value = match output_type {
         ColumnType::Decimal { precision, .. } => decimal(total, precision),
@@ -370,14 +371,22 @@ fn sum(total: &Total, output_type: ColumnType) -> Result<Value, String> {
     value.filter(|value| value.fits(output_type)).ok_or_else(|| format!("{total} is out of range for {output_type}"))
 }
 
+fn float_sum(total: &ExactSum, call: &Call) -> Result<f64, String> {
+    let sum = total.value();
+    if sum.is_infinite() && !total.has_infinity() && call.version.checks_float_sums() {
+        return Err("a sum is out of the range of DOUBLE".to_string());
+    }
+    Ok(sum)
+}
+
 /// The average of DECIMALs has the scale of its type. Any other is computed as a DOUBLE.
 fn average(total: &Total, count: i64, call: &Call) -> Result<Value, String> {
     let total = match (total, call.input_type, call.output_type) {
-        (Total::Float(total), ..) => return Ok(Value::Float(total.value() / count as f64)),
+        (Total::Float(total), ..) => return Ok(Value::Float(float_sum(total, call)? / count as f64)),
         (Total::Whole(total), ColumnType::Decimal { scale: from, .. }, ColumnType::Decimal { precision, scale }) => {
             let digits = i256::from(10i64).checked_pow((scale - from) as u32);
             let total = digits.and_then(|digits| total.checked_mul(digits));
-            let how = if call.rounds { Rounding::Nearest } else { Rounding::ToZero };
+            let how = if call.version.has_postgres_values() { Rounding::Nearest } else { Rounding::ToZero };
             let average = total.and_then(|total| divided(total, i256::from(count), how));
             let average = average.and_then(|average| decimal(i256::from_i128(average), precision));
             return average.ok_or_else(|| format!("an average is out of range for {}", call.output_type));

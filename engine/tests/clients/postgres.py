@@ -11,6 +11,7 @@ import datetime
 import decimal
 import io
 import itertools
+import json
 import os
 import pathlib
 import select
@@ -24,6 +25,7 @@ import psycopg
 import pyarrow.parquet
 from cluster import Cluster, until
 from psycopg import errors
+from psycopg.types import numeric
 
 FLIGHTS = pathlib.Path(__file__).parents[3] / "scenarios/data/flights-2013-01.parquet"
 
@@ -189,6 +191,45 @@ class Clients(unittest.TestCase):
             for text, cause in [("1.5,0", "without a fraction"), ("1.2E+5,0", "an exponent"), ('5,""', "FORCE_NULL")]:
                 with self.subTest(text), self.assertRaisesRegex(errors.InvalidTextRepresentation, f"line 1.*{cause}"):
                     copy(text)
+
+    def test_a_parameter_keeps_its_width(self):
+        with psycopg.connect(Cluster(self, PROGRAM).dsn(), autocommit=True) as db:
+            db.execute("CREATE TABLE t (k INT PRIMARY KEY, n INT); INSERT INTO t VALUES (1, 2147483647)")
+            for where in ["k = 1", "k > 0"]:
+                sql = f"SELECT n + %s FROM t WHERE {where}"
+                self.assertEqual(db.execute(sql, [numeric.Int8(1)]).fetchone(), (2**31,))
+                self.assertRaises(errors.NumericValueOutOfRange, db.execute, sql, [numeric.Int4(1)])
+
+    def test_unfinished_copies_share_one_budget(self):
+        # The first COPY overdraws the budget of 256 KiB.
+        dsn = Cluster(self, PROGRAM, sections="[options]\nwrite_buffer_bytes = 1048576").dsn()
+        rows = "".join(f"{k}\t{'x' * 1000}\n" for k in range(500)).encode()
+        with psycopg.connect(dsn, autocommit=True) as first, psycopg.connect(dsn, autocommit=True) as second:
+
+            def copy_or_busy():
+                with contextlib.suppress(errors.InsufficientResources), second.cursor().copy("COPY t FROM STDIN") as copy:
+                    copy.write(rows)
+                return second.pgconn.error_message
+
+            first.execute("CREATE TABLE t (k INT PRIMARY KEY, s TEXT); CREATE TABLE u (k INT PRIMARY KEY, s TEXT)")
+            second.execute("SET statement_timeout = '2s'")
+            with first.cursor().copy("COPY u FROM STDIN") as unfinished:
+                unfinished.write(rows)
+                first.pgconn.flush()
+                self.assertIn(b"unfinished COPYs", until("the second COPY finds no room", copy_or_busy))
+                second.execute("RESET statement_timeout; INSERT INTO t VALUES (-1, 'small')")
+            self.assertEqual(copy_or_busy(), b"")
+            self.assertEqual(second.execute("SELECT (SELECT count(*) FROM t), count(*) FROM u").fetchone(), (501, 500))
+
+    def test_a_backup_pins_no_table_that_has_yet_to_grow(self):
+        cluster = Cluster(self, PROGRAM, nodes=2, founders=1)
+        with until("the server answers", lambda: psycopg.connect(cluster.dsn(), autocommit=True), psycopg.Error) as db:
+            db.execute("CREATE TABLE grows (k INT PRIMARY KEY); CREATE TABLE stays (k INT PRIMARY KEY) WITH (replicas = 1)")
+        cluster.run("join", node=2)
+        cluster.serve(2)
+        until("both nodes answer", lambda: cluster.run("backup", cluster.folder / "saved"), subprocess.CalledProcessError)
+        tables = json.loads((cluster.folder / "saved/manifest.json").read_text())["tables"]
+        self.assertEqual([table["name"] for table in tables if "placed" in table], ["stays"])
 
     def test_psycopg_cancels_a_query(self):
         cluster = Cluster(self, PROGRAM, tls=True)

@@ -5,6 +5,7 @@ A value must be PostgreSQL's, or the statement must be refused. `--first 7 --see
 
 import argparse
 import collections
+import contextlib
 import datetime
 import decimal
 import math
@@ -23,6 +24,9 @@ Rows = dict[int, Any]
 
 # A message with one of these shows a Rust value.
 RUST = re.compile(r"\w \{ \w+: |Some\(|Ident\b|Span\(")
+
+# JavaScript's drivers return these as numbers, and wider ones as strings.
+NARROW_TYPES = ("int2", "int4")
 
 # The most queries that may be refused where PostgreSQL has a value for each row.
 REFUSED_MAX = 0.15
@@ -48,6 +52,12 @@ def rows(system: psycopg.Connection[Any], sql: str) -> Rows | psycopg.Error:
         return error
 
 
+def type_of(system: psycopg.Connection[Any], sql: str) -> str:
+    columns = system.execute(sql.encode()).description
+    assert columns
+    return columns[1].type_display
+
+
 class Values(unittest.TestCase):
     def setUp(self) -> None:
         cluster = Cluster(self, ARGUMENTS.program)
@@ -64,7 +74,13 @@ class Values(unittest.TestCase):
             system.execute(expressions.ROWS)
 
     def view(self, sql: str) -> Rows | psycopg.Error:
-        self.server.execute("DROP MATERIALIZED VIEW IF EXISTS w")
+        """The rows of `sql` as a view. Its subquery `q` becomes a view of its own, if a view can store that."""
+        self.server.execute("DROP MATERIALIZED VIEW IF EXISTS w; DROP MATERIALIZED VIEW IF EXISTS q")
+        if inner := re.search(r"\((SELECT id, .* FROM v)\) q", sql):
+            with contextlib.suppress(psycopg.NotSupportedError):
+                self.server.execute(f"CREATE MATERIALIZED VIEW q WITH (replicas = 1) AS {inner[1]}".encode())
+                sql = sql.replace(inner[0], "q")
+                self.server.execute("WAIT FOR MATERIALIZED VIEW q")
         try:
             self.server.execute(f"CREATE MATERIALIZED VIEW w WITH (replicas = 1) AS {sql}".encode())
         except psycopg.Error as error:
@@ -86,13 +102,13 @@ class Values(unittest.TestCase):
 
     def test_a_drawn_value_is_postgresqls_or_is_refused(self) -> None:
         counts: collections.Counter[str] = collections.Counter()
-        for seed in range(ARGUMENTS.first, ARGUMENTS.first + ARGUMENTS.seeds):
+        for seed in range(ARGUMENTS.first, ARGUMENTS.first + ARGUMENTS.seeds * ARGUMENTS.step, ARGUMENTS.step):
             sql = expressions.query(seed)
             with self.subTest(sql, seed=seed):
                 found, expected = rows(self.server, sql), rows(self.postgres, sql)
                 if isinstance(expected, psycopg.Error):
                     counts["skipped, because PostgreSQL or its driver has no value"] += 1
-                    if isinstance(expected, psycopg.errors.DivisionByZero) and "CASE" not in sql:
+                    if (isinstance(expected, psycopg.errors.DivisionByZero) and "CASE" not in sql) or "sign(" in sql:
                         self.refusal(found)
                 elif isinstance(found, psycopg.Error):
                     counts["refused"] += 1
@@ -102,12 +118,14 @@ class Values(unittest.TestCase):
                 else:
                     counts["compared as a query"] += 1
                     self.assert_same(found, expected, sql)
+                    if (expected_type := type_of(self.postgres, sql)) in NARROW_TYPES:
+                        self.assertEqual(type_of(self.server, sql), expected_type)
                     viewed = self.view(sql)
                     counts["compared as a view" if isinstance(viewed, dict) else "refused only as a view"] += 1
                     if isinstance(viewed, dict):
                         self.assert_same(viewed, expected, sql)
                     else:
-                        self.assertRegex(self.refusal(viewed), "not a column type|window function")
+                        self.assertRegex(self.refusal(viewed), "not a column type|window function|in a materialized view")
         print(dict(counts))
         self.assertLessEqual(counts["refused"], math.ceil(REFUSED_MAX * ARGUMENTS.seeds))
 
@@ -159,6 +177,7 @@ if __name__ == "__main__":
     PARSER.add_argument("program", type=lambda path: pathlib.Path(path).resolve())
     PARSER.add_argument("--first", type=int, default=1, help="the first seed")
     PARSER.add_argument("--seeds", type=int, default=200, help="the number of expressions")
+    PARSER.add_argument("--step", type=int, default=1, help="the distance between seeds; odd seeds draw aggregates, set operations and recursions")
     PARSER.add_argument("--refusals", action="store_true", help="print each refused expression")
     ARGUMENTS, REST = PARSER.parse_known_args()
     unittest.main(argv=[sys.argv[0], *REST])

@@ -391,11 +391,11 @@ impl Run {
         let with_pinned = |others: BTreeSet<u64>| -> Vec<Seeds> {
             // An update runs every cell of a matrix: each has its own fill snapshot, and all must agree on the result.
             let added = |one: &Scenario| {
-                let mut seeds = if self.pinned || self.seeds.is_none() { one.seeds.clone() } else { Vec::new() };
+                let mut seeds = if self.pinned || self.seeds.is_none() { one.seeds.clone() } else { BTreeSet::new() };
                 if self.cells || self.seeds.is_none() || self.update_snapshots && self.pinned {
                     seeds.extend(1..=one.cells.len() as u64);
                 }
-                BTreeSet::from_iter(seeds)
+                seeds
             };
             scenarios.iter().map(|one| Seeds::List(added(one).union(&others).copied().collect())).collect()
         };

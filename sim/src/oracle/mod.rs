@@ -43,6 +43,7 @@ pub(crate) mod readiness;
 pub(crate) mod reference;
 pub(crate) mod remedy;
 mod replicas;
+mod sample;
 mod scans;
 pub(crate) mod sinks;
 mod sources;

@@ -3,7 +3,7 @@
 //! * A node leaves only after `ADMIN REMOVE NODE`, and not after a later `ADMIN KEEP NODE`.
 //! * No replica in the catalog is on a node that has left, and no node has two replicas of a region.
 //! * A new table has the count that its statement asks for: by default three replicas, or one on each node. A refill
-//!   keeps the count of its view.
+//!   keeps the count of its view. A default count grows to three with the third node.
 //! * When meta has no change left, each node that was to leave has left, and each table has the count that it was
 //!   created with or that was set. Meta has three replicas in a cluster of three nodes or more.
 //!
@@ -27,14 +27,21 @@ use crate::facts::Model;
 /// The replicas of a table whose statement names no count, and the fewest of meta.
 const USUAL_COUNT: usize = 3;
 
+/// The replicas that a statement has asked for.
+#[derive(Clone, Copy)]
+struct Count {
+    replicas: usize,
+    is_default: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct Placement {
     pub checks: Checks,
     /// A resent statement gets its answer again, and changes nothing.
     applied: BTreeSet<StatementId>,
-    counts: BTreeMap<TableId, usize>,
+    counts: BTreeMap<TableId, Count>,
     /// The count that each statement asks for that creates a table.
-    requested: BTreeMap<StatementId, usize>,
+    requested: BTreeMap<StatementId, Count>,
     /// The table that each name had after the last entry.
     named: BTreeMap<String, TableId>,
     nodes: BTreeSet<NodeId>,
@@ -50,7 +57,8 @@ impl Placement {
         match change {
             ClusterChange::SetReplicas { name, count, .. } => {
                 let stages = meta.tables().filter(|table| table.public_name() == name.as_str());
-                self.counts.extend(stages.map(|table| (table.id, *count as usize)));
+                self.counts
+                    .extend(stages.map(|table| (table.id, Count { replicas: *count as usize, is_default: false })));
             }
             ClusterChange::RemoveNode(node) | ClusterChange::RemoveStoppedNode { node, .. } => {
                 _ = self.leaving.insert(*node)
@@ -63,7 +71,12 @@ impl Placement {
     /// Notes the count that a new statement asks for, and gives it to the tables that the statement is creating.
     fn record_creations(&mut self, command: &Command, meta: &MetaState) {
         let usual = self.nodes.difference(&self.leaving).count().min(USUAL_COUNT);
-        let of_new = |table: &CreateTable| Some(table.replicas.map_or(usual, |count| count as usize));
+        let of_new = |table: &CreateTable| {
+            Some(Count {
+                replicas: table.replicas.map_or(usual, |count| count as usize),
+                is_default: table.replicas.is_none(),
+            })
+        };
         let of_old = |name: &str| self.counts.get(self.named.get(name)?).copied();
         let asked = match command {
             Command::StartCreate { table, request } => Some(*request).zip(of_new(table)),
@@ -76,6 +89,16 @@ impl Placement {
             }
             _ => None,
         };
+
+        // A view stops growing when a replacement names a count.
+        if let Command::ChangeCluster { change: ClusterChange::AddSuccessor { of: None, table }, .. } = command
+            && table.replicas.is_some()
+        {
+            self.counts.retain(|id, count| {
+                let is_its_stage = meta.table_by_id(*id).is_some_and(|def| def.public_name() == table.name);
+                !(is_its_stage && count.is_default && count.replicas < USUAL_COUNT)
+            });
+        }
 
         for procedure in meta.procedures().filter(|procedure| procedure.state.is_creating()) {
             let Some(request) = procedure.request else { continue };
@@ -110,7 +133,12 @@ impl Placement {
             }
             let wanted = match region.id {
                 RegionId::META => (self.nodes.len() >= USUAL_COUNT).then_some(count.max(USUAL_COUNT)),
-                id => self.counts.get(&id.table()).map(|wanted| self.nodes.len().min(*wanted)),
+                id => self.counts.get(&id.table()).map(|asked| match (asked.is_default, self.nodes.len()) {
+                    (true, USUAL_COUNT..) => USUAL_COUNT,
+                    // It may have begun to grow before a node was removed.
+                    (true, nodes) => nodes.min(asked.replicas.max(count)),
+                    (false, nodes) => nodes.min(asked.replicas),
+                }),
             };
             if let Some(wanted) = wanted.filter(|wanted| is_done && *wanted != count) {
                 return unfinished(format!("region {}: expected {wanted} replicas, found {count}", region.id));

@@ -21,7 +21,7 @@
 //!
 //! * `too_large`: more than 8 KiB of SQL, 2,000 keys in a table, 100,000 pairs in a join, or 10,000 rows in the result.
 //!   Also a query that may have seen over 32 combinations of its regions' versions, if neither the oldest nor the
-//!   newest gives its result.
+//!   newest gives its result. Of the consistent reads of larger views, a [`Sample`] is compared.
 //! * `over_budget`: the run's comparisons have read 400,000 rows. Each plan counts as 100.
 //! * `unordered`: DISTINCT ON and `array_agg`. Without ORDER BY, also LIMIT in a subquery, `row_number`, `lag` and ROWS
 //!   frames.
@@ -80,6 +80,7 @@ use super::checks::Checks;
 use super::views::with_exact_sums;
 use super::{RESULTS, Violation};
 use crate::facts::rows::Row;
+use crate::oracle::sample::Sample;
 pub(crate) use crate::outcome::account::Skip;
 
 /// The logical rule that DISTINCT needs.
@@ -139,6 +140,7 @@ pub(crate) struct Tally {
     by_engine: u64,
     work: u64,
     work_of_workloads: u64,
+    large: Sample,
 }
 
 impl Tally {
@@ -155,6 +157,17 @@ impl Tally {
         let others = std::mem::replace(&mut self.work, self.work_of_workloads);
         let verdict = compare(self);
         self.work_of_workloads = std::mem::replace(&mut self.work, others);
+        verdict
+    }
+
+    /// Runs `compare` if the [`Sample`] takes a comparison over so many `keys`. That bounds its work in place of the budget.
+    pub(crate) fn sampled(&mut self, keys: usize, compare: impl FnOnce(&mut Tally) -> Verdict) -> Verdict {
+        if !self.large.takes(keys) {
+            return Err(Skip::TooLarge);
+        }
+        let others = std::mem::take(&mut self.work);
+        let verdict = compare(self);
+        self.work = others;
         verdict
     }
 
@@ -563,7 +576,7 @@ impl Planned {
 
 impl Sums {
     fn apply(self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        if self == Sums::Exact { with_exact_sums(plan) } else { Ok(plan) }
+        if self == Sums::Exact { with_exact_sums(plan, false) } else { Ok(plan) }
     }
 }
 

@@ -173,7 +173,7 @@ mod tests {
     /// A sweep over `seeds`, of which 1 is pinned.
     fn sweep(seeds: std::ops::RangeInclusive<u64>, vacuous: &[u64]) -> Totals {
         let mut summary = Totals::default();
-        summary.scenarios.insert("x".into(), OfScenario { pinned: vec![1], ..OfScenario::default() });
+        summary.scenarios.insert("x".into(), OfScenario { pinned: [1].into(), ..OfScenario::default() });
         for seed in seeds {
             summary.add(done(
                 seed,

@@ -105,7 +105,7 @@ pub(crate) struct OfScenario {
     /// Of each outcome but `pass` the lowest seed that had it.
     pub examples: BTreeMap<Outcome, Example>,
     /// Its pinned seeds.
-    pub pinned: Vec<u64>,
+    pub pinned: BTreeSet<u64>,
     /// The lowest pinned seed that was vacuous.
     pub vacuous_pinned: Option<Example>,
     /// The snapshot files that it needs and that do not exist.

@@ -30,7 +30,7 @@ impl Scenario {
             directory: PathBuf::new(),
             goal: String::new(),
             title: String::new(),
-            seeds: Vec::new(),
+            seeds: Default::default(),
             budget: Scenario::USUAL_BUDGET,
             wait_for_faults: false,
             accept_data_loss: false,

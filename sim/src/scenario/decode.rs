@@ -194,11 +194,11 @@ impl Decoder<'_> {
         title
     }
 
-    fn seeds(&mut self, raw: &[Node]) -> Vec<u64> {
-        let mut seeds = Vec::new();
+    fn seeds(&mut self, raw: &[Node]) -> BTreeSet<u64> {
+        let mut seeds = BTreeSet::new();
         for item in raw {
             match item.value().and_then(|seed| seed.try_into().ok()).filter(|seed| *seed <= SEED_MAX as u64) {
-                Some(seed) if !seeds.contains(&seed) => seeds.push(seed),
+                Some(seed) if seeds.insert(seed) => {}
                 Some(seed) => self.source.wrong(item.span(), format!("seed {seed} is listed twice")),
                 None => self.source.wrong(item.span(), "expected a seed from 0 to 2^53 - 1"),
             }

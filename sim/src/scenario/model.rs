@@ -31,7 +31,7 @@ pub struct Scenario {
     /// One line.
     pub title: String,
     /// Pinned seeds: run in every `cargo test`, with a reviewed story.
-    pub seeds: Vec<u64>,
+    pub seeds: BTreeSet<u64>,
     /// Virtual time after which the run has failed.
     pub budget: Period,
     /// The calm waits for the written ends of the faults.

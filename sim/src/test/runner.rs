@@ -210,7 +210,10 @@ fn inspected(run: Run, inspect: &mut dyn FnMut(&Run)) -> Report {
 
 fn own_seeds(listed: Option<Vec<u64>>, scenario: &Scenario) -> Result<Seeds, String> {
     let Some(listed) = listed else {
-        return Ok(Seeds::with_pinned(&scenario.seeds, 1..=scenario.cells.len().max(1) as u64));
+        return Ok(Seeds::with_pinned(
+            &Vec::from_iter(scenario.seeds.iter().copied()),
+            1..=scenario.cells.len().max(1) as u64,
+        ));
     };
     if !(1..=SEEDS_MAX).contains(&listed.len()) || listed.iter().any(|seed| *seed >= seeds::END) {
         return Err(format!("Simulation::seeds: expected 1 to {SEEDS_MAX} seeds, all below 2^53"));

@@ -257,8 +257,8 @@ impl Check<'_> {
 /// nullable decides how many scans a NOT IN needs.
 fn as_planned(feeder: &Schema) -> SchemaRef {
     let all = feeder.to_arrow();
-    let shown: Fields = all.fields().iter().filter(|field| !is_hidden(field.name())).cloned().collect();
-    Arc::new(ArrowSchema::new(shown))
+    let shown = all.fields().iter().filter(|field| !is_hidden(field.name()));
+    Arc::new(ArrowSchema::new(Fields::from_iter(shown.map(|field| feeder.marked(field.as_ref().clone())))))
 }
 
 /// The columns that a view's query may name, by the names that they had when it was made. Of one that is gone since

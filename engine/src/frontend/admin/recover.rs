@@ -13,8 +13,9 @@
 //! said. The preview fails with `busy` where a closed replica could make the result worse than it says: if the survivor
 //! is damaged, or if only the closed replica can show whether the region has a majority.
 //!
-//! A replica that cannot open has no vote. The statement waits for it for a limited time, and then goes on without it,
-//! unless such replicas may be a majority that no open log knows.
+//! A replica that cannot open has no vote. The statement waits for it for a limited time. It then fails with `busy`, if
+//! the replica is a member of a region without a majority, or if such replicas may be a majority that no open log knows.
+//! Only the operator gives a replica up, by naming its node.
 //!
 //! A delayed request cannot undo a recovery or start another. A region refuses to be recovered if its lost nodes have
 //! returned since the statement began.
@@ -64,6 +65,14 @@ impl Session {
             let what = format!(
                 "region {region} may have its majority in replicas that are not open, on {nodes}. Restart those nodes \
                  or repair their disks. To give the replicas up, add their nodes to WITHOUT NODES"
+            );
+            return Err(Error::Busy { what });
+        }
+        if let Some((region, node)) = survey.unopened_member(&tables) {
+            let what = format!(
+                "{node} has not opened its replica of region {region}, which may have the newest rows. Wait, or repair \
+                 that disk. To give the replica up, add {} to WITHOUT NODES",
+                node.0
             );
             return Err(Error::Busy { what });
         }

@@ -69,9 +69,10 @@ impl Frontend {
     /// Plans the statement of `view` over the views that have its feeders' names now.
     async fn plan_again(&self, view: &TableDef, deadline: Deadline) -> Result<CreateTable> {
         let view = restated(view, &self.routes().tables(deadline).await?)?;
-        let Statement::CreateView(statement) = sql::parse(&create_statement(&view, None))? else {
+        let Statement::CreateView(mut statement) = sql::parse(&create_statement(&view, None))? else {
             return Err(Error::invalid(Invalid::UnknownTable, format!("{} is not a materialized view", view.name)));
         };
+        statement.refill();
         statement.feeders()?.iter().for_each(|name| self.routes().forget(name));
         self.resolve_view(&statement, deadline).await
     }

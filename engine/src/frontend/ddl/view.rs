@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, TimestampMillisecondArray, UInt32Array, UInt64Array};
 use arrow::datatypes::SchemaRef;
@@ -21,7 +22,7 @@ use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::RegionRequest;
 use crate::protocol::meta::{Control, MetaAnswer, MetaRequest, ViewPhase, ViewStatus};
 use crate::protocol::region::{LegStatus, PositionStatus};
-use crate::sql::{CreateView, JobVerb, restated};
+use crate::sql::{CreateView, JobVerb, Statement, parse, restated};
 use crate::task::join_all;
 use crate::types::{ProcedureId, RegionId, TableId};
 
@@ -30,6 +31,16 @@ impl Session {
         let table = self.frontend().resolve_view(view, deadline).await?;
         let request = |request| MetaRequest::CreateTable { table: table.clone(), request };
         self.change_table(request, deadline).await
+    }
+
+    /// Runs the CREATE MATERIALIZED VIEW of a backup, in which the view `had` that plan version.
+    pub async fn restore_view(&self, sql: &str, had: Option<PlanVersion>, within: Duration) -> Result<()> {
+        let mut statement = parse(sql)?;
+        let Statement::CreateView(view) = &mut statement else {
+            return Err(Error::invalid(Invalid::Syntax, "the statement is not a CREATE MATERIALIZED VIEW"));
+        };
+        view.restore(had);
+        self.run_until(&statement, Deadline::after(within)).await.map(drop)
     }
 
     pub(in crate::frontend) async fn refill_view(&self, name: &str, deadline: Deadline) -> Result<Output> {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, StringArray};
 use crc32fast::Hasher;
 
+use super::keys::check_key;
 use super::pandas::{RangeIndex, is_unnamed_index};
 use crate::catalog::TableDef;
 use crate::error::{Error, Invalid, Result};
@@ -24,11 +25,12 @@ impl Folder {
     }
 
     /// Its value as one cell of `column`.
-    fn cell(&self, column: &Column, table: &str) -> Result<ArrayRef> {
+    fn cell(&self, column: &Column, table: &TableDef) -> Result<ArrayRef> {
         let is_text = matches!(column.column_type, ColumnType::String | ColumnType::Binary);
         let is_null = self.value == NULL_FOLDER || (!is_text && ["", "NULL"].contains(&self.value.as_str()));
         let text: ArrayRef = Arc::new(StringArray::from(vec![(!is_null).then_some(self.value.as_str())]));
-        to_column(&text, column, table).map_err(|err| match err {
+        let cell = check_key(&text, &text, column, table).and_then(|()| to_column(&text, column, &table.name));
+        cell.map_err(|err| match err {
             Error::Invalid { code, message, .. } => {
                 Error::invalid(code, format!("folder {}={}: {message}", self.column, self.value))
             }
@@ -103,7 +105,7 @@ impl Mapping {
         for folder in folders.iter().rev() {
             match find(&folder.column, table)? {
                 Some(column) if mapping.has(column) => {}
-                Some(column) => mapping.constant.push((column.clone(), folder.cell(column, &table.name)?)),
+                Some(column) => mapping.constant.push((column.clone(), folder.cell(column, table)?)),
                 None if folder.is_inside && !mapping.skipped.contains(&folder.column) => {
                     mapping.skipped.push(folder.column.clone())
                 }

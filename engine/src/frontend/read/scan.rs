@@ -92,7 +92,8 @@ impl RegionTable {
         staleness: Duration,
         deadline: Deadline,
     ) -> RegionTable {
-        let schema = Arc::new(ArrowSchema::new(table.schema.visible_columns().map(field).collect::<Vec<_>>()));
+        let fields = table.schema.visible_columns().map(|column| table.schema.marked(field(column)));
+        let schema = Arc::new(ArrowSchema::new(Vec::from_iter(fields)));
         RegionTable::of_columns(frontend, table, schema, snapshot, staleness, deadline)
     }
 

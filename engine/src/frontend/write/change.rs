@@ -22,6 +22,7 @@ use datafusion::sql::sqlparser::ast::{self, SelectItem};
 use futures::FutureExt as _;
 use seedbed_io::runtime::Instant;
 
+use super::budget::cell_bytes;
 use super::contention::{Contention, Lock};
 use super::insert::check_nulls;
 use super::{Images, Written, another_table};
@@ -98,6 +99,9 @@ impl Session {
         let resolved = self.frontend().resolve(change, deadline).await?;
         let (snapshot, images) = self.read_all(&resolved, reads, deadline).await?;
         let Some(images) = images else { return Ok(0) };
+        // Further attempts keep this share. They may hold a lock, and must not wait for another one.
+        let bytes = cell_bytes(images.rows.columns());
+        let _sending = self.frontend().reserve_write(resolved.table.id, bytes, bytes, deadline).await?;
         let open = self.begin(deadline).await?;
         let mut written = Written::default();
         self.frontend().write(&open, &resolved.table, images, None, &mut written, deadline).await?;

@@ -7,7 +7,8 @@
 //!
 //! A write of over 4,096 rows locks the region at once. A lock ends with its attempt. It lapses after `rpc_timeout_ms`
 //! if its frontend dies, or if the attempt takes over twice as long as the last one. Each further lock of the region
-//! lasts `rpc_timeout_ms` longer. A new leader has no locks, so the statement is refused again and takes a new one.
+//! lasts `rpc_timeout_ms` longer. No lock is extended past half of `statement_timeout_ms`, so that a writer that waits
+//! for it can still end in time. A new leader has no locks, so the statement is refused again and takes a new one.
 //!
 //! The region is locked because other rows may match each time. A statement has at most one lock while it waits for a
 //! region, so locks cannot deadlock. Not here: how the leader grants a lock (`region::locks`).
@@ -81,11 +82,12 @@ impl Contention {
             // A large write on a slow link delays the extensions, so a lock of the region may have lapsed.
             let lease_ms = frontend.options().rpc_timeout_ms.saturating_mul(self.locks.max(1).into());
             self.locks += 1;
+            let spare = Duration::from_millis((frontend.options().statement_timeout_ms / 2).saturating_sub(lease_ms));
             let asked = Lock {
                 frontend: frontend.clone(),
                 region: region.clone(),
                 request: LockRequest { id: open.part(region.id), scope, lease_ms },
-                extended_for: 2 * took,
+                extended_for: (2 * took).min(spare),
                 is_released: AtomicBool::new(false),
             };
             asked.take(deadline).await;

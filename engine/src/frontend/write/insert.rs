@@ -11,6 +11,7 @@ use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
 use parquet::file::metadata::ParquetMetaDataReader;
 
+use super::budget::cell_bytes;
 use super::row_id;
 use super::{Images, Written, another_table};
 use crate::access::Role;
@@ -132,6 +133,8 @@ impl Session {
             );
             return Err(Error::invalid(Invalid::Request, message));
         }
+        let bytes = cell_bytes(given.iter().flatten()) + omitted_bytes(&table, &positions, batch.num_rows());
+        let _sending = self.frontend().reserve_write(table.id, bytes, 0, deadline).await?;
         let evaluator = self.frontend().planner().evaluator(self.frontend().shared.clock.now());
         let rows = complete(&table, given, batch.num_rows(), &evaluator)?;
         self.put(&table, rows, file, deadline).await
@@ -153,21 +156,26 @@ impl Session {
             Source::Query(query) => self.snapshot_for(query, reads, Duration::ZERO, deadline).await?,
         };
         let mut given: Vec<Option<ArrayRef>> = vec![None; columns.len()];
+        let _sending;
         let rows = match &insert.source {
             Source::Values(values) => {
                 let positions = first(positions, values.width(), insert, &table)?;
-                check_omitted(&table, &positions, values.rows(), self.frontend().options())?;
+                let omitted = check_omitted(&table, &positions, values.rows(), self.frontend().options())?;
                 let evaluator = self.frontend().planner().evaluator(snapshot.now()).within(deadline.budget());
                 for (at, position) in positions.iter().enumerate() {
                     given[*position] = Some(values.column(at, &columns[*position], &table.name, &evaluator)?);
                 }
+                let computed = cell_bytes(given.iter().flatten());
+                _sending = self.frontend().reserve_write(table.id, computed + omitted, computed, deadline).await?;
                 complete(&table, given, values.rows(), &evaluator)?
             }
             Source::Query(query) => {
                 let (schema, batches) = self.frontend().query(query, &snapshot, Duration::ZERO, deadline).await?;
                 let positions = first(positions, schema.fields().len(), insert, &table)?;
                 let rows = batches.iter().map(RecordBatch::num_rows).sum();
-                check_omitted(&table, &positions, rows, self.frontend().options())?;
+                let omitted = check_omitted(&table, &positions, rows, self.frontend().options())?;
+                let computed = cell_bytes(batches.iter().flat_map(RecordBatch::columns));
+                _sending = self.frontend().reserve_write(table.id, computed + omitted, computed, deadline).await?;
                 let frontend = self.frontend().clone();
                 let table = table.clone();
                 let completing = move || {
@@ -317,13 +325,18 @@ fn first(mut positions: Vec<usize>, given: usize, insert: &Insert, table: &Table
     Err(Error::invalid(Invalid::Syntax, message))
 }
 
-/// Refuses `rows` that give only the columns at `positions`, if the others would take more memory than a query may.
-fn check_omitted(table: &TableDef, positions: &[usize], rows: usize, options: &Options) -> Result<()> {
+/// The bytes that [`complete`] adds to `rows` that give only the columns at `positions`.
+fn omitted_bytes(table: &TableDef, positions: &[usize], rows: usize) -> usize {
     let columns = table.schema.columns();
     let given: usize = positions.iter().map(|at| columns[*at].default_bytes()).sum();
-    let bytes = (table.schema.visible_columns().map(Column::default_bytes).sum::<usize>() - given).saturating_mul(rows);
+    (table.schema.visible_columns().map(Column::default_bytes).sum::<usize>() - given).saturating_mul(rows)
+}
+
+/// As [`omitted_bytes`], but refuses more than a query may take.
+fn check_omitted(table: &TableDef, positions: &[usize], rows: usize, options: &Options) -> Result<usize> {
+    let bytes = omitted_bytes(table, positions, rows);
     if bytes as u64 <= options.query_memory_bytes {
-        return Ok(());
+        return Ok(bytes);
     }
     let message = format!(
         "the omitted columns of {rows} rows take {bytes} bytes, and the limit is {} (query_memory_bytes): insert fewer \

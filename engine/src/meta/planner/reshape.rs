@@ -32,7 +32,8 @@ impl MetaState {
         shape.is_rebalancing
             || !shape.draining.is_empty()
             || self.regions().next().is_some_and(|meta| self.is_misplaced(meta))
-            || !shape.replicas.is_empty() && self.regions().any(|def| self.is_misplaced(def))
+            || (!shape.replicas.is_empty() || self.has_following_tables())
+                && self.regions().any(|def| self.is_misplaced(def))
     }
 
     fn is_misplaced(&self, def: &RegionDef) -> bool {
@@ -113,11 +114,15 @@ impl Planner<'_> {
         Ok(Reshape::Replica { region, from: from.filter(|node| !self.state.is_active(*node)), to: Some(to) })
     }
 
-    /// Whether meta's only replica would get a second one, but no third. Two replicas need both nodes.
+    /// Whether a lone replica that grows with the cluster would get a second one, but no third. Two replicas need both
+    /// nodes.
     fn would_stop_at_two(&self, def: &RegionDef, is_well: impl Fn(NodeId) -> bool) -> bool {
         let is_lone = def.replicas.len() == 1 && def.replicas.values().all(|node| self.state.is_active(*node));
         let others = self.state.active_nodes().filter(|node| def.replica_on(*node).is_none() && is_well(*node));
-        def.id == RegionId::META && is_lone && self.state.wanted_replicas(def) > 2 && others.count() < 2
+        is_lone
+            && self.state.follows_cluster(def.id.table())
+            && self.state.wanted_replicas(def) > 2
+            && others.count() < 2
     }
 
     pub(super) fn drain(&self, node: NodeId) -> Planned {

@@ -76,6 +76,11 @@ impl Reader {
         }
     }
 
+    /// The size of the record that is not complete yet.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.record_bytes
+    }
+
     /// The records that `bytes` complete. `is_last`: the input ends with them.
     pub(crate) fn feed(&mut self, bytes: &[u8], is_last: bool) -> Outcome<Vec<Record>> {
         let capacity = self.decoder.max_utf8_buffer_length_without_replacement(bytes.len());

@@ -43,7 +43,8 @@ async fn the_type_of_a_result_does_not_depend_on_the_values() {
             1700,
             [("NULL", "NULL"), ("0.123456789012345", "0.123456789012345"), ("1E-11", "0.00000000001")],
         ),
-        ("coalesce($1, n)", 23, 20, [("NULL", "7"), ("5", "5"), ("-5", "-5")]),
+        ("coalesce($1, n)", 20, 20, [("NULL", "7"), ("5", "5"), ("-5", "-5")]),
+        ("coalesce($1, n)", 23, 23, [("NULL", "7"), ("5", "5"), ("-5", "-5")]),
         ("coalesce($1, f)", 700, 700, [("NULL", "0.5"), ("2", "2"), ("NaN", "NaN")]),
     ] {
         frontend::parse("", &format!("SELECT {expr} AS x FROM t"), [oid], &mut client.output).unwrap();

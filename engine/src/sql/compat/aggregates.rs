@@ -8,7 +8,7 @@
 //!   is the greatest number.
 //! * DataFusion assumes that the result of `max(x) OVER (ORDER BY k)` and similar calls is sorted, and omits a sort by
 //!   it. That is wrong with leading NULLs, and when rows leave the frame. Here no order is declared.
-//! * DataFusion's sums wrap around. Here they [fail](super::sums).
+//! * DataFusion's sums wrap around, or become [infinite](super::overflow). Here they [fail](super::sums).
 //! * DataFusion's DISTINCT aggregates follow the order of a hash map. Here their values are [sorted](super::distinct).
 
 use std::sync::Arc;
@@ -27,21 +27,21 @@ use datafusion::logical_expr::{
 use datafusion::scalar::ScalarValue;
 
 use super::distinct::ascending;
-use super::frames::{Frame, Intervals};
+use super::frames::Frame;
+use super::overflow::{Finite, can_overflow};
 use super::sums::Widening;
 use crate::catalog::PlanVersion;
 use crate::sql::scalar::decimal::Size;
 
 /// All aggregates that a query may use.
 pub(in crate::sql) fn aggregate_functions(version: PlanVersion) -> Vec<Arc<AggregateUDF>> {
-    let rounds = version.has_postgres_values();
-    SessionStateDefaults::default_aggregate_functions().into_iter().map(|of| corrected(of, rounds)).collect()
+    SessionStateDefaults::default_aggregate_functions().into_iter().map(|of| corrected(of, version)).collect()
 }
 
-fn corrected(of: Arc<AggregateUDF>, rounds: bool) -> Arc<AggregateUDF> {
+fn corrected(of: Arc<AggregateUDF>, version: PlanVersion) -> Arc<AggregateUDF> {
     match of.name() {
         "array_agg" | "avg" | "corr" | "count" | "max" | "min" | "percentile_cont" | "stddev" | "stddev_pop"
-        | "string_agg" | "sum" | "var" | "var_pop" => Arc::new(AggregateUDF::from(Corrected { of, rounds })),
+        | "string_agg" | "sum" | "var" | "var_pop" => Arc::new(AggregateUDF::from(Corrected { of, version })),
         _ => of,
     }
 }
@@ -50,16 +50,22 @@ fn corrected(of: Arc<AggregateUDF>, rounds: bool) -> Arc<AggregateUDF> {
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Corrected {
     of: Arc<AggregateUDF>,
-    /// Whether an average of DECIMALs is rounded as a quotient is. DataFusion cuts it off after four more decimals.
-    rounds: bool,
+    version: PlanVersion,
 }
 
 impl Corrected {
+    /// Whether it is an average that rounds DECIMALs as a quotient does. DataFusion cuts them off after four more decimals.
+    fn rounds(&self) -> bool {
+        self.version.has_postgres_values() && self.name() == "avg"
+    }
+
+    fn must_be_finite(&self, args: &AccumulatorArgs) -> bool {
+        self.version.checks_float_sums() && can_overflow(self.name(), args)
+    }
+
     fn widening(&self, arguments: &[FieldRef], result: &Field) -> Option<Widening> {
         match (arguments.first().map(|argument| argument.data_type()), result.data_type()) {
-            (Some(DataType::Decimal128(_, from)), DataType::Decimal128(_, to))
-                if self.rounds && self.name() == "avg" =>
-            {
+            (Some(DataType::Decimal128(_, from)), DataType::Decimal128(_, to)) if self.rounds() => {
                 Some(Widening::of_average(*from, *to, result))
             }
             _ => Widening::of(&self.of, result),
@@ -82,7 +88,7 @@ impl AggregateUDFImpl for Corrected {
 
     fn return_type(&self, arg_types: &[DataType]) -> Result<DataType> {
         match arg_types {
-            [of @ DataType::Decimal128(..)] if self.rounds && self.name() == "avg" => {
+            [of @ DataType::Decimal128(..)] if self.rounds() => {
                 Ok(Size::of(of).expect("it is a DECIMAL").averaged().data_type())
             }
             // DataFusion's own type would have more than 38 digits.
@@ -107,16 +113,13 @@ impl AggregateUDFImpl for Corrected {
         if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.accumulator(&self.of, args);
         }
-        if let Some(intervals) = Intervals::of(self.name(), &args) {
-            return intervals;
-        }
-        if let Some(sorted) = ascending(&self.of, &args)? {
-            return Ok(sorted);
+        let of = ascending(&self.of, &args)?.map_or_else(|| self.of.accumulator(args.clone()), Ok)?;
+        if self.must_be_finite(&args) {
+            return Ok(Box::new(Finite::new(of)));
         }
         if self.name() != "percentile_cont" {
-            return self.of.accumulator(args);
+            return Ok(of);
         }
-        let of = self.of.accumulator(args.clone())?;
         let ColumnarValue::Scalar(place) =
             args.exprs[1].evaluate(&RecordBatch::new_empty(Arc::new(Schema::empty())))?
         else {
@@ -139,7 +142,6 @@ impl AggregateUDFImpl for Corrected {
         let is_alone = match self.name() {
             "corr" | "percentile_cont" => true,
             "max" | "min" => args.return_field.data_type().is_floating(),
-            "sum" => matches!(args.return_type(), DataType::Interval(_)),
             _ => false,
         };
         !is_alone && self.of.groups_accumulator_supported(args)
@@ -149,15 +151,17 @@ impl AggregateUDFImpl for Corrected {
         if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.groups(&self.of, args);
         }
-        self.of.create_groups_accumulator(args)
+        let must_be_finite = self.must_be_finite(&args);
+        let of = self.of.create_groups_accumulator(args)?;
+        Ok(if must_be_finite { Box::new(Finite::new(of)) } else { of })
     }
 
     fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         if let Some(widening) = self.widening(args.expr_fields, &args.return_field) {
             return widening.sliding(&self.of, args);
         }
-        if let Some(accumulator) = Frame::of(self.name(), &args).map(Ok).or_else(|| Intervals::of(self.name(), &args)) {
-            return accumulator;
+        if let Some(frame) = Frame::of(self.name(), &args) {
+            return Ok(frame);
         }
         match self.name() {
             "array_agg" | "percentile_cont" => self.accumulator(args),
@@ -175,7 +179,7 @@ impl AggregateUDFImpl for Corrected {
 
     fn with_beneficial_ordering(self: Arc<Self>, is_ordered: bool) -> Result<Option<Arc<dyn AggregateUDFImpl>>> {
         let of = AggregateUDF::clone(&self.of).with_beneficial_ordering(is_ordered)?;
-        Ok(of.map(|of| Arc::new(Corrected { of: Arc::new(of), rounds: self.rounds }) as _))
+        Ok(of.map(|of| Arc::new(Corrected { of: Arc::new(of), version: self.version }) as _))
     }
 
     fn order_sensitivity(&self) -> AggregateOrderSensitivity {
@@ -184,7 +188,7 @@ impl AggregateUDFImpl for Corrected {
 
     fn reverse_expr(&self) -> ReversedUDAF {
         match self.of.reverse_udf() {
-            ReversedUDAF::Reversed(reversed) => ReversedUDAF::Reversed(corrected(reversed, self.rounds)),
+            ReversedUDAF::Reversed(reversed) => ReversedUDAF::Reversed(corrected(reversed, self.version)),
             other => other,
         }
     }

@@ -12,6 +12,8 @@
 //!
 //! A [`BarrierExec`] above such an operator claims nothing, and no sort passes it. It stays in the final plan, because sorts
 //! and aggregates read the claims again whenever they are rebuilt or run.
+//!
+//! The optimizer also removes a subquery's sort that no operator claims to need. It is kept for those that depend on it.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,6 +22,7 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::error::Result;
 use datafusion::execution::TaskContext;
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::expressions::{BinaryExpr, CastExpr, NegativeExpr};
 use datafusion::physical_expr::{EquivalenceProperties, Partitioning, PhysicalExpr, ScalarFunctionExpr};
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
@@ -30,6 +33,7 @@ use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJo
 use datafusion::physical_plan::limit::GlobalLimitExec;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
+use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, ExecutionPlanProperties, PlanProperties, SendableRecordBatchStream,
 };
@@ -96,10 +100,35 @@ fn computes(expr: &Arc<dyn PhysicalExpr>) -> bool {
         || expr.downcast_ref::<ScalarFunctionExpr>().is_some()
 }
 
+/// Whether the result of `plan` shows the order of its input, although it does not ask for one.
+fn shows_order(plan: &Plan) -> bool {
+    let lists = |call: &Arc<AggregateFunctionExpr>| {
+        matches!(call.fun().name(), "array_agg" | "first_value" | "last_value" | "nth_value" | "string_agg")
+    };
+    match plan.downcast_ref::<AggregateExec>() {
+        Some(aggregate) => aggregate.aggr_expr().iter().any(lists),
+        None => plan.is::<WindowAggExec>() || plan.is::<BoundedWindowAggExec>(),
+    }
+}
+
+/// Marks the nearest sorts at or below `plan` as required.
+fn keep_nearest_sorts(plan: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
+    if plan.is::<SortExec>() {
+        return OutputRequirements::new_add_mode().optimize(plan, config).map(Transformed::yes);
+    }
+    if plan.is::<AggregateExec>() || plan.is::<OutputRequirementExec>() {
+        return Ok(Transformed::no(plan));
+    }
+    plan.map_children(|input| keep_nearest_sorts(input, config))
+}
+
 /// If `plan` is a limit, marks its sort as required, as DataFusion marks the sort of the whole query.
 ///
 /// A limit does not claim to need an order. So its sort would be removed if a projection between them drops the sort keys.
 fn keep_sort(plan: Plan, config: &ConfigOptions) -> Result<Transformed<Plan>> {
+    if shows_order(&plan) {
+        return plan.map_children(|input| keep_nearest_sorts(input, config));
+    }
     if !plan.is::<GlobalLimitExec>() {
         return Ok(Transformed::no(plan));
     }

@@ -12,6 +12,7 @@
 mod casts;
 mod functions;
 mod keys;
+mod ranges;
 mod scopes;
 mod times;
 
@@ -21,15 +22,14 @@ use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, ExprSchema};
 use datafusion::error::{DataFusionError, Result};
-use datafusion::logical_expr::expr::{Between, Case, Cast, InList, Sort, TryCast};
+use datafusion::logical_expr::expr::{Between, Case, Cast, InList, TryCast};
 use datafusion::logical_expr::expr_rewriter::{NamePreserver, coerce_plan_expr_for_schema};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::type_coercion::binary::BinaryTypeCoercer;
 use datafusion::logical_expr::type_coercion::other::get_coerce_type_for_case_expression;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, Union, WindowFrame,
-    WindowFrameBound, WindowFrameUnits, lit,
+    BinaryExpr, Expr, ExprSchemable, Join, LogicalPlan, LogicalPlanBuilder, Operator, Subquery, Union, lit,
 };
 use datafusion::optimizer::analyzer::type_coercion::coerce_union_schema;
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
@@ -297,22 +297,7 @@ impl Sides<'_> {
                 let opposite = self.computed(BinaryExpr { left: zero, op: Operator::Minus, right: of })?;
                 Ok(Transformed::yes(opposite.data))
             }
-            // DataFusion treats a type's minimum as unbounded in a RANGE frame, including the 0 of an UNSIGNED.
-            Expr::WindowFunction(mut call) if has_distance(&call.params.window_frame) => {
-                let mut is_other = false;
-                for Sort { expr, .. } in &mut call.params.order_by {
-                    let of = self.type_of(expr);
-                    if of == Some(DataType::UInt64) {
-                        let what = "a RANGE with offsets over a BIGINT UNSIGNED";
-                        return Err(unsupported(what, "CAST it to BIGINT in ORDER BY"));
-                    }
-                    if of.is_some_and(|of| of.is_integer() && of != DataType::Int64) {
-                        *expr = Expr::Cast(Cast::new(Box::new(std::mem::take(expr)), DataType::Int64));
-                        is_other = true;
-                    }
-                }
-                Ok(Transformed::new_transformed(Expr::WindowFunction(call), is_other))
-            }
+            Expr::WindowFunction(call) => ranges::with_exact_offsets(call, self.schema),
             Expr::SetComparison(mut comparison) => {
                 self.compare_doubles(&mut comparison.expr, &mut comparison.subquery)?;
                 comparison.subquery.subquery = Arc::new(renamed(&comparison)?);
@@ -791,15 +776,6 @@ fn refuse_chance(expr: &Expr) -> Result<()> {
 
 pub(in crate::sql) fn unsupported(construct: &str, instead: &str) -> DataFusionError {
     refused(Invalid::Unsupported, format!("{construct} is not supported; {instead}"))
-}
-
-/// Whether the frame is a RANGE with an offset from the row's value.
-fn has_distance(frame: &WindowFrame) -> bool {
-    let is_distance = |bound: &WindowFrameBound| match bound {
-        WindowFrameBound::Preceding(by) | WindowFrameBound::Following(by) => !by.is_null(),
-        WindowFrameBound::CurrentRow => false,
-    };
-    frame.units == WindowFrameUnits::Range && [&frame.start_bound, &frame.end_bound].into_iter().any(is_distance)
 }
 
 /// The result of comparing `expr` with a value that it never has: false (true if `negated`), or unknown where `expr` is

@@ -16,6 +16,7 @@
 //! | `checked` | integer arithmetic that wraps, and conditions that do not short-circuit |
 //! | `sealed` | the same in sorts, joins, windows and folded constants |
 //! | `sums` | sums that wrap |
+//! | `overflow` | sums of floats that become infinite |
 //! | `literals` | numbers that lose digits when they are read, in such views |
 //! | `conversions` | casts that convert text differently from an INSERT |
 //! | `aggregates` | aggregates that lose precision or mishandle NaN |
@@ -41,6 +42,7 @@ mod frames;
 pub(super) mod literals;
 pub(super) mod namesakes;
 pub(super) mod optimizer;
+mod overflow;
 pub(super) mod parts;
 pub(super) mod refused;
 pub(super) mod scalar;

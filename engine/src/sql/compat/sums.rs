@@ -1,6 +1,6 @@
 //! Sums that do not wrap around.
 //!
-//! DataFusion adds integers, decimals and durations in the type of the result, without a check. Here its accumulators
+//! DataFusion adds integers and decimals in the type of the result, without a check. Here its accumulators
 //! work in a DECIMAL that 2^63 rows cannot overflow, and only the result must fit. So the order of the rows does not
 //! decide whether a sum fails.
 
@@ -32,9 +32,7 @@ impl Widening {
     /// None: `function` cannot wrap when it computes `result`.
     pub(crate) fn of(function: &AggregateUDF, result: &Field) -> Option<Widening> {
         let wide = match (function.name(), result.data_type()) {
-            ("sum", DataType::Int64 | DataType::UInt64) | ("sum" | "avg", DataType::Duration(_)) => {
-                DataType::Decimal128(38, 0)
-            }
+            ("sum", DataType::Int64 | DataType::UInt64) => DataType::Decimal128(38, 0),
             // A result with fewer digits has ten more than its argument.
             ("sum", DataType::Decimal128(38, scale)) => DataType::Decimal256(76, *scale),
             _ => return None,
@@ -94,9 +92,8 @@ impl Widening {
 
     fn narrow(&self, sums: &ArrayRef) -> Result<ArrayRef> {
         let strict = CastOptions { safe: false, ..CastOptions::default() };
-        let number = if self.result.is_numeric() { &self.result } else { &DataType::Int64 };
-        cast_with_options(sums, number, &strict).and_then(|sums| cast(&sums, &self.result)).map_err(|_| {
-            let name = ColumnType::from_arrow(&self.result).map_or("INTERVAL".to_string(), |of| of.to_string());
+        cast_with_options(sums, &self.result, &strict).map_err(|_| {
+            let name = ColumnType::from_arrow(&self.result).map_or(self.result.to_string(), |of| of.to_string());
             let advice = if self.result.is_integer() { "; CAST its argument to DECIMAL(38, 0)" } else { "" };
             refused(Invalid::OutOfRange, format!("a sum is out of the range of {name}{advice}"))
         })

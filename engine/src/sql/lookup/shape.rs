@@ -148,7 +148,8 @@ impl Lifter<'_> {
                 let (at, column) = lookup.column(part, schema)?;
                 if !self.arguments.columns.contains(&at) {
                     self.arguments.columns.push(at);
-                    self.input.push(Field::new(&column.name, column.column_type.to_arrow(), column.nullable));
+                    let field = Field::new(&column.name, column.column_type.to_arrow(), column.nullable);
+                    self.input.push(schema.marked(field));
                 }
                 Some(())
             }
@@ -200,6 +201,11 @@ impl Lifter<'_> {
                 && !value.is_null()
                 && Kind::of(&value.data_type()).is_some_and(|constant| kind.accepts(constant))
             {
+                // Beside a DECIMAL, the planner gives an integer the digits of a BIGINT.
+                let value = match value {
+                    ScalarValue::Int32(int) if kind != Kind::Integer => ScalarValue::Int64(int.map(i64::from)),
+                    value => value,
+                };
                 self.lift(operand, value);
             }
             ControlFlow::Continue(())
@@ -274,15 +280,15 @@ impl Lifter<'_> {
         match expr {
             Expr::Nested(inner) => self.constant(inner),
             Expr::Value(value) => match &value.value {
-                ast::Value::Number(digits, false) => number(digits),
+                ast::Value::Number(digits, is_long) => number(digits, *is_long),
                 ast::Value::SingleQuotedString(text) => Some(text.as_str().into()),
                 ast::Value::Boolean(value) => Some((*value).into()),
                 ast::Value::HexStringLiteral(_) => evaluated(),
                 _ => None,
             },
             Expr::UnaryOp { op: UnaryOperator::Minus, expr } => match expr.as_ref() {
-                Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), .. }) => {
-                    number(&format!("-{digits}"))
+                Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, is_long), .. }) => {
+                    number(&format!("-{digits}"), *is_long)
                 }
                 _ => None,
             },
@@ -323,8 +329,11 @@ fn is_now(expr: &Expr) -> bool {
         && ["now()", "current_timestamp"].contains(&call.to_string().to_ascii_lowercase().as_str())
 }
 
-/// A number in the type that the planner gives it. None: no DECIMAL can hold it.
-fn number(text: &str) -> Option<ScalarValue> {
+/// A number in the type that the planner gives it beside an integer. None: no DECIMAL can hold it.
+fn number(text: &str, is_long: bool) -> Option<ScalarValue> {
+    if !is_long && let Ok(int) = text.parse::<i32>() {
+        return Some(int.into());
+    }
     let whole = text.parse::<i64>().map(ScalarValue::from).or_else(|_| text.parse::<u64>().map(ScalarValue::from));
     whole.ok().or_else(|| Number::parse(text)?.scalar())
 }

@@ -12,6 +12,7 @@ use super::{
     checked_query, expected, fold, is_word, kept, name_repeated, source, syntax, unsupported, word, words,
     written_table,
 };
+use crate::catalog::PlanVersion;
 use crate::error::{Error, Invalid, Result};
 use crate::sql::names::suggest;
 use crate::sql::postgres::spelling::output_name;
@@ -32,7 +33,7 @@ pub(super) fn create_view(parser: &mut Parser) -> Result<CreateView> {
     if let Some(columns) = columns {
         query = with_columns(query, &name, columns)?;
     }
-    Ok(CreateView { name, if_not_exists, partition, options, query })
+    Ok(CreateView { name, if_not_exists, partition, options, query, versions: &[PlanVersion::CURRENT] })
 }
 
 /// `SELECT * FROM (query) AS view (columns)`. The query keeps its own names, which its clauses may use.
@@ -312,7 +313,7 @@ mod tests {
             Ok(match parse(&command.name) {
                 Err(err) => format!("Error: {err}\n"),
                 Ok(Statement::CreateView(view)) => {
-                    let CreateView { name, if_not_exists, partition, options, query } = *view;
+                    let CreateView { name, if_not_exists, partition, options, query, .. } = *view;
                     let partition = partition.map_or_else(
                         || "by hash".to_string(),
                         |partition| {

@@ -5,9 +5,12 @@
 //! [kernel](crate::sql::scalar).
 //!
 //! An *instant*, PostgreSQL's `timestamptz`, is a timestamp whose type has the zone UTC. An operation computes with its
-//! time in UTC, and gives the zone to its result.
+//! time in UTC, and gives the zone to its result. A view stores an instant without the zone, and an operation that reads
+//! such a column gives it the zone again.
 
 mod functions;
+mod intervals;
+mod keys;
 mod nodes;
 mod operators;
 mod origin;
@@ -15,21 +18,23 @@ mod origin;
 use std::mem::take;
 use std::sync::Arc;
 
-use arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
+use arrow::datatypes::{DataType, TimeUnit};
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::error::Result;
 use datafusion::functions::string::expr_fn::rtrim;
 use datafusion::functions::unicode::expr_fn::left;
-use datafusion::logical_expr::expr::{Cast, TryCast};
+use datafusion::logical_expr::expr::{Cast, InSubquery, SetComparison, TryCast};
 use datafusion::logical_expr::type_coercion::binary::type_union_coercion;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, WindowFunctionDefinition, lit};
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::scalar::ScalarValue;
 
 pub(in crate::sql) use self::functions::lenient;
+use self::intervals::{are_intervals, length};
 pub(in crate::sql) use self::nodes::{lowered_constant, lowered_node, unified_inputs};
 pub(in crate::sql) use self::operators::LongProducts;
+pub(in crate::sql) use self::origin::is_instant;
 use super::casts::{LETTER, PLAIN};
 use super::zone::is_utc;
 use crate::catalog::PlanVersion;
@@ -37,6 +42,7 @@ use crate::sql::compat::exact::{constant, unsupported};
 use crate::sql::scalar::Op;
 use crate::sql::scalar::convert::{Excess, differs};
 use crate::sql::scalar::decimal::{DIGITS, PLACES, Rounding, Size};
+use crate::sql::scalar::interval::INTERVAL;
 use crate::sql::scalar::time::{instant, nanoseconds};
 use crate::sql::text::Number;
 use crate::sql::tree::Tree;
@@ -65,6 +71,13 @@ impl Lowering<'_> {
 
     /// The operands of `part` must be lowered already.
     fn part(&self, mut part: Expr) -> Result<Transformed<Expr>> {
+        if self.version.keeps_instants() && depends_on_zones(&part) {
+            let zoned = |operand: Expr| match self.is_stored_instant(&operand) {
+                true => Ok(Transformed::yes(self.with_zone(operand))),
+                false => Ok(Transformed::no(operand)),
+            };
+            part = part.map_children(zoned)?.data;
+        }
         Ok(Transformed::yes(self.lower(&mut part)?.unwrap_or(part)))
     }
 
@@ -81,7 +94,11 @@ impl Lowering<'_> {
             Expr::TryCast(TryCast { expr, field }) if differs(&self.type_of(expr), field.data_type()) => {
                 return Ok(Some(Op::ConvertOrNull.call(field.data_type().clone(), vec![take(expr)])));
             }
-            Expr::AggregateFunction(call) => self.aggregate(call.func.name(), &mut call.params.args)?,
+            Expr::Negative(value) => self.narrow(vec![value]),
+            Expr::AggregateFunction(call) => {
+                self.aggregate(call.func.name(), &mut call.params.args)?;
+                self.aggregate_of_intervals(call)?;
+            }
             Expr::WindowFunction(call) => {
                 if let WindowFunctionDefinition::AggregateUDF(function) = &call.fun {
                     // PostgreSQL has no DISTINCT here, and DataFusion has it only for integers.
@@ -91,6 +108,10 @@ impl Lowering<'_> {
                 } else if let [value, _, default] = &mut call.params.args[..] {
                     self.unify(vec![value, default], Purpose::Chosen);
                 }
+                self.window_of_intervals(call)?;
+            }
+            Expr::InSubquery(InSubquery { expr, .. }) | Expr::SetComparison(SetComparison { expr, .. }) => {
+                self.refuse_intervals([expr.as_ref()], "IN, ANY or ALL")?;
             }
             Expr::Between(range) => {
                 self.unify(vec![&mut range.expr, &mut range.low, &mut range.high], Purpose::Compared);
@@ -212,6 +233,7 @@ impl Lowering<'_> {
             values.iter_mut().for_each(|value| _ = self.drop_zone(value));
         } else {
             values.iter_mut().for_each(|value| self.make_signed(value));
+            self.narrow(values.iter_mut().map(|value| &mut **value).collect());
         }
 
         // A string constant has the type of the others.
@@ -221,7 +243,7 @@ impl Lowering<'_> {
                 DataType::Timestamp(TimeUnit::Second | TimeUnit::Millisecond, zone) => {
                     DataType::Timestamp(TimeUnit::Microsecond, zone)
                 }
-                DataType::Duration(_) => DataType::Interval(IntervalUnit::MonthDayNano),
+                DataType::Duration(_) => INTERVAL,
                 of => of,
             };
             for value in &mut values {
@@ -233,6 +255,12 @@ impl Lowering<'_> {
         }
 
         let types = Vec::from_iter(values.iter().map(|value| self.type_of(value)));
+        if self.version.measures_intervals() && are_intervals(&types) {
+            return values.into_iter().for_each(|value| match purpose {
+                Purpose::Compared => *value = length(take(value)),
+                Purpose::Chosen => self.convert(value, &INTERVAL),
+            });
+        }
         let has = |is: fn(&DataType) -> bool| types.iter().any(is);
         let to = match purpose {
             Purpose::Compared if has(DataType::is_floating) => Some(DataType::Float64),
@@ -250,6 +278,26 @@ impl Lowering<'_> {
         for (value, of) in values.into_iter().zip(&types) {
             if of.is_decimal() || purpose == Purpose::Chosen && !of.is_null() {
                 self.convert(value, &to);
+            }
+        }
+    }
+
+    /// Makes the integer constants among `values` INTs, unless another value is wider. DataFusion reads them as BIGINTs.
+    fn narrow(&self, values: Vec<&mut Expr>) {
+        let as_int = |value: &Expr| match value {
+            Expr::Literal(ScalarValue::Int64(Some(number)), _) => i32::try_from(*number).ok(),
+            _ => None,
+        };
+        let is_narrow = |value: &Expr| {
+            use DataType::{Int8, Int16, Int32, Null, UInt8, UInt16};
+            as_int(value).is_some()
+                || text(value).is_some()
+                || matches!(self.type_of(value), Int8 | Int16 | Int32 | UInt8 | UInt16 | Null)
+        };
+        let has_constant = values.iter().any(|value| as_int(value).is_some());
+        if self.version.has_int_constants() && has_constant && values.iter().all(|value| is_narrow(value)) {
+            for value in values {
+                *value = as_int(value).map_or_else(|| take(value), lit);
             }
         }
     }
@@ -293,6 +341,17 @@ fn common(mut types: Vec<DataType>) -> Option<DataType> {
         });
     }
     types.iter().skip(1).try_fold(types.first()?.clone(), |common, of| type_union_coercion(&common, of))
+}
+
+/// Whether the result of `expr` depends on which of its operands are instants. The least or greatest of a stored instant
+/// stays a stored one, so that a scan can find it.
+fn depends_on_zones(expr: &Expr) -> bool {
+    match expr {
+        Expr::AggregateFunction(call) => !matches!(call.func.name(), "count" | "max" | "min"),
+        Expr::BinaryExpr(_) | Expr::Case(_) | Expr::Cast(_) | Expr::TryCast(_) => true,
+        Expr::ScalarFunction(_) | Expr::WindowFunction(_) => true,
+        _ => false,
+    }
 }
 
 fn is_now(lowered: &Expr) -> bool {

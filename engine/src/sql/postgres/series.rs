@@ -27,7 +27,8 @@ pub(in crate::sql) fn series_arguments(written: Vec<Expr>, simplifier: &ExprSimp
         DataType::Decimal128(_, 1..) | DataType::Float32 | DataType::Float64 => {
             Err(unsupported("a series of fractions", "divide a series of integers"))
         }
-        DataType::Decimal128(..) | DataType::Int32 => computed(cast(argument, DataType::Int64)),
+        DataType::Decimal128(..) => Err(unsupported("a series of NUMERICs", "CAST its arguments to BIGINT")),
+        DataType::Int16 | DataType::Int32 => computed(cast(argument, DataType::Int64)),
         DataType::Date32 | DataType::Timestamp(..) | DataType::Utf8 if is_of_times && at < 2 => {
             computed(cast(argument, time.clone()))
         }

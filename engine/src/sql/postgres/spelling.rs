@@ -11,6 +11,7 @@
 //! | `GROUP BY (a, b)` | `GROUP BY a, b` |
 //! | `a ^ b` | [`power(a, b)`](super::precedence) |
 //! | `1e3` | `1000.`, or a DOUBLE if no DECIMAL can hold it |
+//! | `7L`, a `bigint` parameter | `CAST(7 AS BIGINT)`, or `7` where its type does not matter |
 //! | `date_part(..)` | `CAST(extract(..) AS DOUBLE)` |
 //! | `CHAR 'ab'` | `TEXT 'ab'`, because only a CAST gives CHAR the length 1 |
 //!
@@ -21,8 +22,9 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     ArrayElemTypeDef, BinaryOperator, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr,
-    FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, Query, Select, SelectItem, TimezoneInfo, TypedString,
-    Value, ValueWithSpan, VisitMut, VisitorMut,
+    FunctionArgumentList, FunctionArguments, GroupByExpr, Ident, LimitClause, NamedWindowDefinition, NamedWindowExpr,
+    Query, Select, SelectItem, TimezoneInfo, TypedString, Value, ValueWithSpan, VisitMut, VisitorMut, WindowFrameBound,
+    WindowSpec, WindowType,
 };
 
 use super::casts::is_text;
@@ -55,6 +57,9 @@ impl VisitorMut for Speller {
         for table in query.with.iter_mut().flat_map(|with| &mut with.cte_tables) {
             table.materialized = None;
         }
+        if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
+            limit.iter_mut().chain(offset.iter_mut().map(|offset| &mut offset.value)).for_each(shorten);
+        }
         ControlFlow::Continue(())
     }
 
@@ -63,6 +68,11 @@ impl VisitorMut for Speller {
             return ControlFlow::Continue(());
         }
         name_calls(&mut select.projection);
+        for NamedWindowDefinition(_, window) in &mut select.named_window {
+            if let NamedWindowExpr::WindowSpec(window) = window {
+                shorten_offsets(window);
+            }
+        }
         if let GroupByExpr::Expressions(keys, _) = &mut select.group_by {
             let flat = |key| match key {
                 Expr::Tuple(parts) if !parts.is_empty() => parts,
@@ -75,6 +85,7 @@ impl VisitorMut for Speller {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         end_escape(expr);
+        rewrite_long(expr);
         let rewritten = match self.version.has_postgres_values() {
             true => rewrite_value(expr).and_then(|()| rewrite(expr)),
             false if self.version.reads_postgres_spellings() => rewrite(expr).map(|()| mark_instant(expr)),
@@ -96,6 +107,43 @@ impl VisitorMut for Speller {
             *of = DataType::Text;
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// Gives a long literal its type. One that is compared needs none, and the later steps know only bare constants.
+fn rewrite_long(expr: &mut Expr) {
+    use BinaryOperator::{Eq, Gt, GtEq, Lt, LtEq, NotEq};
+    match expr {
+        Expr::BinaryOp { left, op: Eq | NotEq | Lt | LtEq | Gt | GtEq, right }
+        | Expr::Between { low: left, high: right, .. } => [left, right].into_iter().for_each(|side| shorten(side)),
+        Expr::InList { list, .. } => list.iter_mut().for_each(shorten),
+        Expr::Function(Function { over: Some(WindowType::WindowSpec(window)), .. }) => shorten_offsets(window),
+        Expr::Value(ValueWithSpan { value: Value::Number(digits, is_long @ true), .. }) => {
+            *is_long = false;
+            // The least INT has a minus before it.
+            if digits.parse::<u32>().is_ok() {
+                *expr = cast(take(expr), DataType::BigInt(None));
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Makes `expr` a bare number if it is a long literal.
+fn shorten(expr: &mut Expr) {
+    match expr {
+        Expr::Nested(inner) | Expr::UnaryOp { expr: inner, .. } => shorten(inner),
+        Expr::Value(ValueWithSpan { value: Value::Number(_, is_long), .. }) => *is_long = false,
+        _ => {}
+    }
+}
+
+fn shorten_offsets(window: &mut WindowSpec) {
+    let Some(frame) = &mut window.window_frame else { return };
+    for bound in [&mut frame.start_bound].into_iter().chain(&mut frame.end_bound) {
+        if let WindowFrameBound::Preceding(Some(offset)) | WindowFrameBound::Following(Some(offset)) = bound {
+            shorten(offset);
+        }
     }
 }
 

@@ -31,6 +31,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::sql::compat::earlier::conditions;
 use crate::sql::compat::sealed::seal_constant;
 use crate::sql::error::invalid;
+use crate::sql::postgres::lower::is_instant;
 use crate::sql::postgres::zone::UTC;
 use crate::sql::tree::Tree;
 use crate::sql::{Budget, Planner, Statement, Tables, parse};
@@ -124,6 +125,9 @@ pub(super) fn take_apart(
     // The rewrite moves and copies top-Ns. Sharing their ties also holds an older view to one winner.
     let wanted = tops(&written).into_iter().map(rewrite).collect::<Result<Vec<_>>>()?;
     stages.written_ties = shared_ties(&wanted, &staged, &stages.ties);
+    if version.keeps_instants() {
+        stages.instants = (0..written.schema().fields().len()).filter(|at| is_instant(&written, *at)).collect();
+    }
     Ok(stages)
 }
 
@@ -153,8 +157,8 @@ pub(crate) fn in_query_order<T: Clone>(view: &ViewDef, legs: &[T]) -> Result<Vec
 /// What SELECT shows of a feeder.
 fn visible(schema: &Schema) -> ArrowSchema {
     let arrow = schema.to_arrow();
-    let fields: Fields = arrow.fields().iter().filter(|field| !columns::is_hidden(field.name())).cloned().collect();
-    ArrowSchema::new(fields)
+    let fields = arrow.fields().iter().filter(|field| !columns::is_hidden(field.name()));
+    ArrowSchema::new(Vec::from_iter(fields.map(|field| schema.marked(Field::clone(field)))))
 }
 
 pub(super) struct Walk<'a> {
@@ -267,7 +271,7 @@ impl Walk<'_> {
                 }
             };
             fields.push(Field::new(format!("a{at}"), output_type.to_arrow(), true));
-            made.push(Call { function, input, input_type, output_type, rounds: self.version.has_postgres_values() });
+            made.push(Call { function, input, input_type, output_type, version: self.version });
         }
         for Leg { select: leg, .. } in &mut legs {
             let mut outputs = Vec::with_capacity(inputs.len());

@@ -12,6 +12,7 @@ use super::plan::{as_written, read, stages_as, take_apart};
 use super::refuse::{refuse_by_name, unsupported};
 use super::rewrite::{Keys, row_key};
 use super::stages::{Feeder, Stages};
+use super::stored::STORED_VERSIONS;
 use super::unused::remove_unused;
 use super::{LegPlan, StagePlan, ViewPlan};
 use crate::catalog::{
@@ -40,6 +41,8 @@ pub struct CreateView {
     pub options: Vec<(String, String)>,
     /// What its rows are.
     pub query: Box<ast::Query>,
+    /// The plan versions that it may get. The first one that accepts the query is taken.
+    pub versions: &'static [PlanVersion],
 }
 
 /// The options of a view and what their values are.
@@ -88,7 +91,7 @@ impl CreateView {
         feeders: &BTreeMap<String, Arc<TableDef>>,
         evaluator: &Evaluator,
     ) -> Result<catalog::CreateTable> {
-        let view = in_valid_order(|version| self.resolve_as(version, feeders, evaluator))?;
+        let view = in_valid_version(self.versions, |version| self.resolve_as(version, feeders, evaluator))?;
         check_width("view", &self.name, crate::sql::shown_columns(&view.schema).count(), evaluator)?;
         Ok(view)
     }
@@ -253,8 +256,18 @@ impl CreateView {
 
 /// Defines a view with its joins reordered, or else as they are written. PARTITION ON COLUMNS may name the key of the
 /// last written join, and reordered expressions may exceed a limit.
-fn in_valid_order(define: impl Fn(PlanVersion) -> Result<catalog::CreateTable>) -> Result<catalog::CreateTable> {
-    define(PlanVersion::CURRENT).or_else(|_| define(PlanVersion::CURRENT.in_written_order()))
+///
+/// The error is that of the first of the `versions`.
+fn in_valid_version(
+    versions: &[PlanVersion],
+    define: impl Fn(PlanVersion) -> Result<catalog::CreateTable>,
+) -> Result<catalog::CreateTable> {
+    let (first, others) = versions.split_first().expect("a view has a version");
+    let in_valid_order = |version: &PlanVersion| define(*version).or_else(|_| define(version.in_written_order()));
+    in_valid_order(first).or_else(|refusal| match refusal {
+        Error::Invalid { .. } => others.iter().find_map(|version| in_valid_order(version).ok()).ok_or(refusal),
+        refusal => Err(refusal),
+    })
 }
 
 /// Whether the stage has a join key, GROUP BY or PARTITION BY.
@@ -282,8 +295,9 @@ fn stacked<'a>(
             Feeder::Stage(at) => leg_of(TableId(0), &stack.0[*at].schema, &stack.0[*at].name, leg),
         };
         let legs: Vec<LegDef> = reads.iter().zip(&stage.plan.legs).map(leg).collect();
-        let layout = layout(stage, &legs);
+        let mut layout = layout(stage, &legs);
         let (name, partition) = if number + 1 == stages.planned.len() {
+            layout.schema = layout.schema.with_instants(&stages.instants);
             (name.to_string(), partition(&stage.plan, &layout)?)
         } else {
             let regions = if layout.has_one_group() { 1 } else { regions };
@@ -304,7 +318,7 @@ pub(crate) fn redefine(table: &TableDef) -> Result<catalog::CreateTable> {
     if view.version == PlanVersion::CURRENT {
         return Ok(catalog::CreateTable::again(table.clone()));
     }
-    in_valid_order(|version| redefine_as(version, table, view))
+    in_valid_version(STORED_VERSIONS, |version| redefine_as(version, table, view))
 }
 
 fn redefine_as(version: PlanVersion, table: &TableDef, view: &ViewDef) -> Result<catalog::CreateTable> {

@@ -36,6 +36,8 @@ pub(super) struct Stages {
     pub ties: Vec<Vec<usize>>,
     /// The same for each top-N of the query as it is written.
     pub written_ties: Vec<Vec<usize>>,
+    /// The positions of the query's columns that are instants.
+    pub instants: Vec<usize>,
 }
 
 /// What a part of the query gives.

@@ -18,7 +18,7 @@ use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::{Expr, ExprSchemable};
 
 use super::plan::plan_as;
-use super::{StagePlan, ViewPlan};
+use super::{Call, StagePlan, ViewPlan};
 use crate::catalog::{PlanVersion, ViewDef};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::tree::Tree;
@@ -69,7 +69,8 @@ fn meaning(plan: &ViewPlan) -> impl PartialEq + use<> {
         });
         bare.map_or_else(|_| expr.to_string(), |bare| bare.data.to_string())
     };
-    let fold = plan.aggregate.as_ref().map(|fold| (fold.groups, fold.calls.clone()));
+    let call = |call: &Call| (call.function, call.input, call.input_type, call.output_type);
+    let fold = plan.aggregate.as_ref().map(|fold| (fold.groups, Vec::from_iter(fold.calls.iter().map(call))));
     (plan.columns.clone(), fold, expressions(plan).map(text).collect::<Vec<_>>())
 }
 

@@ -219,11 +219,11 @@ fn leg(filter: Option<Expr>, outputs: impl IntoIterator<Item = Expr>) -> LegPlan
 }
 
 fn call(function: Function, input: usize, input_type: ColumnType, output_type: ColumnType) -> Call {
-    Call { function, input: Some(input), input_type, output_type, rounds: false }
+    Call { function, input: Some(input), input_type, output_type, version: PlanVersion::FIRST }
 }
 
 fn count_rows() -> Call {
-    Call { function: Function::Count, input: None, input_type: Int64, output_type: Int64, rounds: false }
+    Call { function: Function::Count, input: None, input_type: Int64, output_type: Int64, version: PlanVersion::FIRST }
 }
 
 fn input(columns: &[(String, ColumnType)]) -> Arc<DFSchema> {

@@ -24,6 +24,7 @@ KINDS: dict[str, tuple[str, str]] = {
         {int}::bigint; length({text}); position('b' IN {text}); {date} - {date}; greatest({int}, {int}); coalesce({int}, '0');
         nullif({int}, 2); CASE WHEN {bool} THEN {int} ELSE {int} END; {bool}::int; ascii({text}); gcd({int}, {int})""",
     ),
+    "step": ("1; 2; 1.0; 1.5; 1::numeric", "{step} + {step}; {step}::bigint; abs({step}); round({step})"),
     "small": ("0; 1; 2; 3", "0; 1; 2; 3"),
     "exact": (
         "d; e; n; 1.1; 0.5; 2.50; (-0.25); 1e3; 1234567890.1234567",
@@ -75,13 +76,16 @@ KINDS: dict[str, tuple[str, str]] = {
     ),
     "span": (
         "INTERVAL '1 day'; INTERVAL '1 month'; INTERVAL '90 minutes'; INTERVAL '-1 day 00:00:01.5'; INTERVAL '1.5 days'; '90'::interval",
-        "{time} - {time}; {instant} - {time}; {time} - {date}; {span} + {span}; (i4 || ' hours')::interval; (i2::text)::interval",
+        """{time} - {time}; {instant} - {time}; {time} - {date}; {span} + {span}; (i4 || ' hours')::interval; (i2::text)::interval;
+        {span} - {span}; - {span}; greatest({span}, {span}); least({span}, INTERVAL '36 hours');
+        coalesce({span}, {span}); CASE WHEN {bool} THEN {span} ELSE {span} END; (i2 * 12 || ' hours')::interval""",
     ),
     "bool": (
         "b; true",
         """{int} < {exact}; {exact} = {exact}; {float} = {exact}; {float} > {int}; r IN (0.1, 2.5); {exact} BETWEEN {int} AND {float};
         {exact} IN (2.5, 3); {time} < {time}; {time} >= {date}; {instant} > {time}; {time} = '2024-07-15 10:30:45.001'; {text} < {text};
-        {text} LIKE '%b_'; {text} ~ '^a'; {int} > '2'; {exact} IS DISTINCT FROM {float}; NOT {bool}; {bool} AND {bool}""",
+        {text} LIKE '%b_'; {text} ~ '^a'; {int} > '2'; {exact} IS DISTINCT FROM {float}; NOT {bool}; {bool} AND {bool};
+        {span} < {span}; {span} = INTERVAL '24 hours'; {span} IN ('1 day', '30 days'); {span} BETWEEN '1 hour' AND {span}""",
     ),
 }
 
@@ -106,6 +110,38 @@ QUERIES = [
     ("SELECT id, id AS x FROM v WHERE {}", "bool"),
 ]
 
+ORDERED = "int exact float text date time instant span"
+NUMBERS = "int exact float"
+
+# Queries that pass their values through an operator. Each {} gets another kind. A subquery `q` also runs as a view.
+SHAPES = [
+    ("SELECT id % 2 AS id, max(x) AS x FROM (SELECT id, {} AS x FROM v) q GROUP BY 1", ORDERED),
+    ("SELECT 0 AS id, min(x)::text AS x FROM (SELECT id, {} AS x FROM v) q", "int date time instant span"),
+    ("SELECT id % 2 AS id, sum(x) AS x FROM (SELECT id, {} AS x FROM v) q GROUP BY 1", "int exact span"),
+    ("SELECT 0 AS id, extract(hour FROM sum(x)) AS x FROM (SELECT id, {} AS x FROM v) q", "span"),
+    ("SELECT 0 AS id, extract(epoch FROM avg(x)) AS x FROM (SELECT id, {} AS x FROM v) q", "span"),
+    ("SELECT 0 AS id, extract(day FROM avg(x)) AS x FROM (SELECT id, {} AS x FROM v) q", "span"),
+    ("SELECT 0 AS id, sum(x * 1e300::float * 1e8::float) > 0 AS x FROM (SELECT id, sign({}) ^ 2 AS x FROM v) q", "float"),
+    ("SELECT 0 AS id, count(DISTINCT x) AS x FROM (SELECT id, {} AS x FROM v) q", ORDERED),
+    ("SELECT min(id) AS id, count(*) AS x FROM (SELECT id, {} AS x FROM v) q GROUP BY q.x", ORDERED),
+    ("SELECT id, rank() OVER (ORDER BY x) AS x FROM (SELECT id, {} AS x FROM v) q", ORDERED),
+    ("SELECT 0 AS id, string_agg(id::text, ',') AS x FROM (SELECT id FROM v ORDER BY {} DESC, id) sorted", ORDERED),
+    ("SELECT id, count(*) OVER (ORDER BY x RANGE 1.5 PRECEDING) AS x FROM (SELECT id, {} AS x FROM v) q", NUMBERS),
+    ("SELECT id, x AT TIME ZONE 'Asia/Tokyo' AS x FROM (SELECT id, {} AS x FROM v) q", "time instant date"),
+    ("SELECT id, (x + INTERVAL '1 day')::text AS x FROM (SELECT id, {} AS x FROM v) q", "time instant date"),
+    ("SELECT id, x / 2 AS x FROM (SELECT id, {} AS x FROM v) q", NUMBERS),
+    ("SELECT id, x / 4 AS x FROM (SELECT id, {} AS x FROM v) a JOIN (SELECT id, {} AS x FROM v) b USING (id, x)", NUMBERS),
+    ("SELECT id, x / 4 AS x FROM (SELECT id, i4 AS x FROM v) a JOIN (SELECT id, i4 + 0 * {} AS x FROM v) b USING (id, x)", NUMBERS),
+    ("SELECT id, x / 4 AS x FROM (SELECT id, i4 AS x FROM v INTERSECT SELECT id, i4 + 0 * {} FROM v) s", NUMBERS),
+    ("SELECT id, x / 4 AS x FROM (SELECT id, {} AS x FROM v EXCEPT SELECT id, {} FROM v) s", NUMBERS),
+    ("SELECT id, x / 4 AS x FROM (SELECT id, {} AS x FROM v UNION ALL SELECT id + 10, {} FROM v) s", NUMBERS),
+    ("SELECT id, x::text AS x FROM (SELECT id, {} AS x FROM v UNION SELECT id + 10, {} FROM v) s", "date time instant"),
+    ("SELECT id, x::text AS x FROM (SELECT id, {} AS x FROM v EXCEPT SELECT id, {} FROM v) s", "span"),
+    ("WITH RECURSIVE r (id, x) AS (SELECT 1, {} FROM v WHERE id = 1 UNION ALL SELECT id + 1, x * 1.1 FROM r WHERE id < 3) SELECT * FROM r", NUMBERS),
+    ("WITH RECURSIVE r (id, x) AS (SELECT 1, sum({}) FROM v UNION ALL SELECT id + 1, x / 2 FROM r WHERE id < 3) SELECT * FROM r", "int exact"),
+    ("SELECT 0 AS id, sum(x / 2) AS x FROM generate_series(1, 4, {}) s (x)", "step"),
+]
+
 
 def expression(draws: random.Random, kind: str, depth: int) -> str:
     if kind in WORDS:
@@ -118,6 +154,7 @@ def expression(draws: random.Random, kind: str, depth: int) -> str:
 
 
 def query(seed: int) -> str:
+    """An odd seed draws one of the shapes."""
     draws = random.Random(seed)
-    text, kinds = draws.choice(QUERIES)
-    return text.replace("{}", expression(draws, draws.choice(kinds.split()), draws.randint(1, 3)))
+    text, kinds = draws.choice(SHAPES if seed % 2 else QUERIES)
+    return re.sub(r"\{\}", lambda _: expression(draws, draws.choice(kinds.split()), draws.randint(1, 3)), text)

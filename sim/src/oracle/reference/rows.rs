@@ -181,7 +181,7 @@ pub(crate) fn normalized(value: Value) -> Value {
 
 /// The columns of a table that a query sees. All are nullable, so that no plan relies on NOT NULL.
 pub(crate) fn shown(schema: &Schema) -> SchemaRef {
-    let field = |column: &Column| Field::new(&column.name, column.column_type.to_arrow(), true);
+    let field = |column: &Column| schema.marked(Field::new(&column.name, column.column_type.to_arrow(), true));
     Arc::new(ArrowSchema::new(shown_columns(schema).map(field).collect::<Vec<_>>()))
 }
 

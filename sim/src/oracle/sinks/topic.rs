@@ -309,7 +309,10 @@ impl Slot {
         });
         let is_swept = self.senders.values().any(|at| Some(*at) < sink.sweeps_until)
             && !sink.neighbours.iter().any(|line| self.is_sent_by(*line));
-        if !self.is_sent_by(sink.line) && !is_swept && !is_free {
+        // A sink that began with an empty topic also removes what a dropped sink's late batch leaves there.
+        let is_dropped = |one: &Sender| one.line < sink.line && !sink.neighbours.contains(&one.line);
+        let is_inherited = !sink.def.reuses_topic && self.senders.keys().flatten().any(is_dropped);
+        if !self.is_sent_by(sink.line) && !is_swept && !is_free && !is_inherited {
             let deleted = format!("sink {} deletes the key {}", sink.table.name, String::from_utf8_lossy(bytes));
             return sink.checks.report(NAME, fail(NAME, "a sink deletes a key that it has not sent", [deleted]));
         }

@@ -125,11 +125,15 @@ fn time_to_place(scene: Scene<'_>, health: &Health, def: &RegionDef) -> Option<D
     let is_active = |node: &NodeId| scene.meta.node_state(*node) == Some(NodeState::Active);
     let can_take = |node: &NodeId| is_active(node) && !health.is_down(*node);
     let is_free = |node: &NodeId| can_take(node) && !def.replicas.values().any(|at| at == node);
-    let has_target = health.machines.members.iter().any(is_free);
+    let targets = health.machines.members.iter().filter(|node| is_free(node)).count();
+    let has_target = targets > 0;
 
     // Meta's own replicas follow those of the tables, and only if that leaves it no weaker.
     let (count, wanted) = (def.replicas.len(), scene.meta.wanted_replicas(def));
-    let is_misplaced = count > wanted || has_target && (count < wanted || !def.replicas.values().all(is_active));
+    // A lone replica that grows by default waits for two nodes, because two replicas would need both of theirs.
+    let can_grow = count > 1 || targets > 1 || !scene.meta.follows_cluster(def.id.table());
+    let is_misplaced =
+        count > wanted || has_target && (count < wanted && can_grow || !def.replicas.values().all(is_active));
     let can_replace =
         |replica: (&ReplicaId, &NodeId)| scene.meta.is_lost(replica) && (has_target || can_take(replica.1));
     let is_out = |node: &NodeId| scene.model.nodes.outages().contains_key(node);

@@ -38,7 +38,7 @@ use crate::statement::rows::listed_width;
 
 /// A longer statement is not compared.
 const SQL_BYTES: usize = 8 << 10;
-/// A statement whose scans cover more keys is not compared.
+/// A statement whose scans cover more keys is not compared, except for a sample of the consistent reads of views.
 const KEYS: usize = 2_000;
 
 /// A committed write of a statement: its rows have the sequences after `before`, up to `after`.
@@ -272,9 +272,25 @@ impl<'a> Comparison<'a> {
             };
             tables.insert(name, table);
         }
-        if tables.values().any(|table| self.keys(table) > KEYS) {
-            return Err(Skip::TooLarge);
+        let keys = tables.values().map(|table| self.keys(table)).max().unwrap_or(0);
+        let compare = |tally: &mut Tally| self.query_over(query, &tables, target, until, found, tally);
+        match self.consistency {
+            _ if keys <= KEYS => compare(tally),
+            Some(_) if tables.values().any(|table| table.view.is_some()) => tally.sampled(keys, compare),
+            _ => Err(Skip::TooLarge),
         }
+    }
+
+    /// As [`Comparison::query`], with the `tables` that the query names.
+    fn query_over(
+        &self,
+        query: &ast::Query,
+        tables: &BTreeMap<String, &'a TableDef>,
+        target: Option<(&'a TableDef, &[Row])>,
+        until: Duration,
+        found: &Found,
+        tally: &mut Tally,
+    ) -> Verdict {
         let schemas: BTreeMap<_, _> = tables.iter().map(|(name, table)| (name.clone(), &table.schema)).collect();
         let prepared = self.scene.reference.prepare(query, &schemas, Sums::Rounded, tally)?;
 

@@ -10,6 +10,7 @@ use engine::types::{FeederLeg, RegionId, Sequence, TableId};
 use super::{NAME, PLAIN_KEYS, ViewOracle, cells_shown, compare, rows_of};
 use crate::facts::Model;
 use crate::facts::rows::Frontier;
+use crate::oracle::sample::Sample;
 use crate::oracle::{CUTS, Violation, excuse, fail};
 use crate::outcome::account::Skip;
 
@@ -20,6 +21,8 @@ pub(crate) type Cut = BTreeMap<RegionId, Sequence>;
 pub(super) struct Cuts {
     /// For each view: the sequences of its own regions and of its feeders when it was last compared.
     compared: BTreeMap<TableId, Cut>,
+    /// For each view: which of its large cuts are compared.
+    large: BTreeMap<TableId, Sample>,
 }
 
 impl ViewOracle {
@@ -49,7 +52,7 @@ impl ViewOracle {
         Ok(())
     }
 
-    fn reason_to_skip(&self, model: &Model, view: &TableDef, cut: &Cut) -> Option<Skip> {
+    fn reason_to_skip(&mut self, model: &Model, view: &TableDef, cut: &Cut) -> Option<Skip> {
         let keys: usize = cut.keys().filter_map(|region| model.region(*region)).map(|region| region.size()).sum();
         if let Some(skip) = excuse::doomed_view(model, view.id) {
             Some(skip)
@@ -57,7 +60,10 @@ impl ViewOracle {
             // Each batch has checked the errors themselves.
             Some(Skip::Uncomputable)
         } else {
-            (keys > PLAIN_KEYS).then_some(Skip::TooLarge)
+            let is_due = keys <= PLAIN_KEYS
+                || self.cuts.compared.get(&view.id) == Some(cut)
+                || self.cuts.large.entry(view.id).or_default().takes(keys);
+            (!is_due).then_some(Skip::TooLarge)
         }
     }
 

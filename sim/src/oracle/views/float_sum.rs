@@ -8,14 +8,15 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Float64Type, Int64Type, UInt64Type};
+use datafusion::common::exec_err;
 use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::Result;
 use datafusion::logical_expr::function::AccumulatorFactoryFunction;
 use datafusion::logical_expr::{Accumulator, Expr, ExprSchemable, LogicalPlan, Volatility, create_udaf};
 use datafusion::scalar::ScalarValue;
 
-/// `plan` with each SUM and AVG of floats computed exactly.
-pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPlan> {
+/// `plan` with each SUM and AVG of floats computed exactly. If it `is_checked`, a sum of finite terms must be finite.
+pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan, is_checked: bool) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|node| {
         let LogicalPlan::Aggregate(aggregate) = &node else { return Ok(Transformed::no(node)) };
         let input = aggregate.input.schema().clone();
@@ -35,8 +36,9 @@ pub(in crate::oracle) fn with_exact_sums(plan: LogicalPlan) -> Result<LogicalPla
                         of @ (DataType::Int64 | DataType::UInt64) if is_mean && is_typed => (of, 2),
                         _ => return Ok(Transformed::no(Expr::AggregateFunction(call))),
                     };
-                    let terms: AccumulatorFactoryFunction =
-                        Arc::new(move |_| Ok(Box::new(Terms { values: Vec::new(), parts, is_mean, is_distinct })));
+                    let terms: AccumulatorFactoryFunction = Arc::new(move |_| {
+                        Ok(Box::new(Terms { values: Vec::new(), parts, is_mean, is_distinct, is_checked }))
+                    });
                     let float = Arc::new(DataType::Float64);
                     let state = Arc::new(vec![DataType::Binary]);
                     call.func = Arc::new(create_udaf(&name, vec![term], float, Volatility::Immutable, terms, state));
@@ -57,6 +59,7 @@ struct Terms {
     parts: usize,
     is_mean: bool,
     is_distinct: bool,
+    is_checked: bool,
 }
 
 impl Accumulator for Terms {
@@ -93,7 +96,11 @@ impl Accumulator for Terms {
             self.values.dedup_by(|a, b| a == b || a.is_nan() && b.is_nan());
         }
         let divisor = if self.is_mean { (self.values.len() / self.parts) as f64 } else { 1.0 };
-        Ok(ScalarValue::Float64((!self.values.is_empty()).then(|| exact_sum(&self.values) / divisor)))
+        let sum = exact_sum(&self.values);
+        if self.is_checked && sum.is_infinite() && self.values.iter().all(|value| value.is_finite()) {
+            return exec_err!("a sum of DOUBLEs overflows");
+        }
+        Ok(ScalarValue::Float64((!self.values.is_empty()).then_some(sum / divisor)))
     }
 
     fn size(&self) -> usize {

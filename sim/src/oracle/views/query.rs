@@ -97,7 +97,7 @@ impl Prepared {
             scan.source = rest.remove(leg.ok_or_else(|| failed("a scan has no leg"))?).0.source()?;
             Ok(Transformed::yes(LogicalPlan::TableScan(scan)))
         };
-        let plan = in_order_of_legs(with_exact_sums(plan)?, &mut feed)?;
+        let plan = in_order_of_legs(with_exact_sums(plan, planner.version().checks_float_sums())?, &mut feed)?;
         let physical = |plan: &LogicalPlan| block_on(planner.physical(&state, plan)).map_err(failed);
         let plan = physical(&plan.data).or_else(|_| physical(&with_nested_loops(plan.data)?))?;
         Ok(Prepared { plan, scans: feeds })

@@ -290,7 +290,8 @@ impl Total {
             (_, ColumnType::Float64) => Some(Value::Float((whole as f64 + rounded(&self.partials)) / divisor as f64)),
             (ColumnType::Decimal { scale: from, .. }, ColumnType::Decimal { precision, scale }) => {
                 let scaled = whole.checked_mul(10i128.checked_pow((scale - from).try_into().ok()?)?)?;
-                let half = if call.rounds { i128::from(divisor / 2) * scaled.signum() } else { 0 };
+                let half =
+                    if call.version.has_postgres_values() { i128::from(divisor / 2) * scaled.signum() } else { 0 };
                 let result = scaled.checked_add(half)? / i128::from(divisor);
                 (result.unsigned_abs() < 10u128.pow(precision.into())).then_some(Value::Decimal(result))
             }

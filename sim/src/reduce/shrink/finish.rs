@@ -80,7 +80,7 @@ pub(crate) fn write(
     scenario.title = title(lab);
     let text = |scenario: &Scenario, seed, tally| {
         let goal = header(lab, tally, goal.profile);
-        scenario::write::to_toml(&Scenario { goal, seeds: vec![seed], ..scenario.clone() }).map_err(Halt::Broken)
+        scenario::write::to_toml(&Scenario { goal, seeds: [seed].into(), ..scenario.clone() }).map_err(Halt::Broken)
     };
     let shown = file.display().to_string();
     let unread = |problems: scenario::position::Problems| Halt::Broken(problems.to_string());

@@ -213,9 +213,7 @@ impl Finale {
             "ran ADMIN RECOVER, because faults destroyed the majority of {}",
             names.join(", ")
         ));
-        let numbers = Vec::from_iter(named.iter().map(|node| node.0.to_string())).join(", ");
-        self.repeat_recovery(&format!("ADMIN RECOVER WITHOUT NODES {numbers} WITH EMPTY REGIONS ACCEPT DATA LOSS"))
-            .await
+        self.repeat_recovery(named).await
     }
 
     /// The nodes whose replicas of the group are gone or damaged. As the manual allows, it leaves out a damaged
@@ -229,10 +227,12 @@ impl Finale {
         named
     }
 
-    async fn repeat_recovery(&self, sql: &str) -> Result<Catalog, Failed> {
+    async fn repeat_recovery(&self, mut named: BTreeSet<NodeId>) -> Result<Catalog, Failed> {
         let deadline = Deadline::start(&self.hub);
         loop {
-            let Err(err) = self.clients.execute(OPERATOR, sql, deadline.attempt(self.timeout())).await else {
+            let numbers = Vec::from_iter(named.iter().map(|node| node.0.to_string())).join(", ");
+            let sql = format!("ADMIN RECOVER WITHOUT NODES {numbers} WITH EMPTY REGIONS ACCEPT DATA LOSS");
+            let Err(err) = self.clients.execute(OPERATOR, &sql, deadline.attempt(self.timeout())).await else {
                 return Ok(Catalog::Kept);
             };
             let is_refused = matches!(err, Error::Invalid { code: Invalid::OutOfRange, .. });
@@ -242,6 +242,12 @@ impl Finale {
             }
             if deadline.is_over() {
                 return Err(failed(&err, format!("the operator's recovery does not end: {sql}: {err}")));
+            }
+            // The statement gives up no replica that is being opened, until the operator names its node.
+            if matches!(err, Error::Busy { .. }) {
+                let world = self.survey();
+                let replicas = world.without_majority().into_iter().flat_map(|region| &world.regions[&region].replicas);
+                named.extend(replicas.filter(|(_, replica)| is_lost(replica)).map(|(node, _)| *node));
             }
             // The statement waits for each view that it fails.
             if matches!(err, Error::Unknown { .. }) && self.survey().can_open_replicas() {

@@ -335,8 +335,8 @@ impl<'a> Catalog<'a> {
         for name in Planner::tables(query)?.into_iter().filter(|name| !self.planner.is_table_function(name)) {
             let Some(table) = self.table(&name)? else { return Ok(None) };
             let shown = table.schema.columns().iter().filter(|column| !columns::is_hidden(&column.name));
-            let fields: Vec<Field> =
-                shown.map(|column| Field::new(&column.name, column.column_type.to_arrow(), column.nullable)).collect();
+            let fields = shown.map(|column| Field::new(&column.name, column.column_type.to_arrow(), column.nullable));
+            let fields = Vec::from_iter(fields.map(|field| table.schema.marked(field)));
             schemas.insert(table.name.as_str(), &table.schema);
             tables.insert(name, Arc::new(EmptyTable::new(Arc::new(ArrowSchema::new(fields)))));
         }

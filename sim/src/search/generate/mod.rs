@@ -146,7 +146,7 @@ pub fn file_text(seed: u64) -> String {
          Goal: acknowledged rows survive, reads are right, replicas agree, and views equal their queries."
     );
     let title = format!("generated with seed {seed}");
-    let scenario = Scenario { goal, title, seeds: vec![seed], accept_data_loss: true, ..finish(Walk::of(seed)) };
+    let scenario = Scenario { goal, title, seeds: [seed].into(), accept_data_loss: true, ..finish(Walk::of(seed)) };
     write::to_toml(&scenario).expect("the generator draws only values that TOML can hold")
 }
 

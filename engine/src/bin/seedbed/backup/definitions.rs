@@ -5,34 +5,44 @@ use std::cmp::Reverse;
 use engine::access::{User, Users};
 use engine::catalog::{TableDef, columns};
 use engine::sql::{self, CreateSink, create_index_statements, create_statement, quote_name};
-use engine::types::Schema;
+use engine::types::{Schema, TableId};
 
 use super::manifest::{Definition, Index, Placed};
 
-/// A table or view of a cluster of `nodes` nodes.
-pub fn relation(table: &TableDef, nodes: usize) -> Definition {
+/// What decides whether a table has the default number of replicas.
+pub struct Cluster {
+    pub nodes: usize,
+    /// These have the default, even if they have not grown to it yet.
+    pub following: Vec<TableId>,
+}
+
+/// A table or view.
+pub fn relation(table: &TableDef, cluster: &Cluster) -> Definition {
     let replicas = table.regions.first().map(|region| region.replicas.len());
     let placed = |replicas| Placed { replicas, statement: create_statement(table, Some(replicas)) };
     Definition {
         name: table.name.clone(),
         statement: create_statement(table, None),
-        placed: replicas.filter(|replicas| *replicas != nodes.min(3)).map(placed),
+        placed: replicas
+            .filter(|replicas| *replicas != cluster.nodes.min(3) && !cluster.following.contains(&table.id))
+            .map(placed),
+        plan_version: table.view.as_ref().map(|view| view.version.0),
     }
 }
 
 /// The views of `catalog`, each after those that it reads.
-pub fn views(catalog: &[TableDef], nodes: usize) -> engine::Result<Vec<Definition>> {
+pub fn views(catalog: &[TableDef], cluster: &Cluster) -> engine::Result<Vec<Definition>> {
     let mut views: Vec<&TableDef> =
         catalog.iter().filter(|table| table.view.is_some() && table.schema.sink().is_none()).collect();
     views.sort_by_key(|view| view.id);
-    views.into_iter().map(|view| Ok(relation(&sql::restated(view, catalog)?, nodes))).collect()
+    views.into_iter().map(|view| Ok(relation(&sql::restated(view, catalog)?, cluster))).collect()
 }
 
 /// The sinks of `catalog`. They start paused, or a trial restore would write to the live topics.
-pub fn sinks(catalog: &[TableDef], nodes: usize) -> Vec<Definition> {
+pub fn sinks(catalog: &[TableDef], cluster: &Cluster) -> Vec<Definition> {
     let paused = |table: &TableDef| {
         let sink = CreateSink::of(table)?.with("paused", true);
-        let mut definition = Definition { statement: sink.to_string(), ..relation(table, nodes) };
+        let mut definition = Definition { statement: sink.to_string(), ..relation(table, cluster) };
         if let Some(placed) = &mut definition.placed {
             placed.statement = sink.with("replicas", placed.replicas).to_string();
         }
@@ -64,6 +74,7 @@ pub fn users(users: &Users) -> Vec<Definition> {
             name: user.name.clone(),
             statement: format!("CREATE USER {name}{password} ROLE {}", user.role),
             placed: None,
+            plan_version: None,
         }
     };
     users.into_iter().map(definition).collect()

@@ -39,6 +39,9 @@ pub struct Definition {
     /// Present if it did not have the default number of replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub placed: Option<Placed>,
+    /// Of a view. Backups of store format 20 and earlier lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub plan_version: Option<u32>,
 }
 
 #[derive(Serialize, Deserialize)]

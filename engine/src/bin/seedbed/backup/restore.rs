@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use engine::catalog::PlanVersion;
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::{Frontend, Output};
 use engine::protocol::meta::{MetaAnswer, MetaRequest};
@@ -222,7 +223,9 @@ impl Run<'_> {
 
         let mut created = Vec::new();
         for view in &manifest.views {
-            created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), self.create(view).await));
+            let had = view.plan_version.map(PlanVersion);
+            let restored = self.frontend.session().restore_view(self.statement(view), had, self.settings.within).await;
+            created.push((format!("MATERIALIZED VIEW {}", quote_name(&view.name)), restored));
         }
         if self.settings.waits
             && let Err(err) = self.lift_rate_limits(&manifest.views).await

@@ -19,6 +19,7 @@ use engine::catalog::{RegionDef, TableDef, columns};
 use engine::error::{Error, Invalid, Result};
 use engine::frontend::Frontend;
 use engine::protocol::intake::{BACKUP_PIN, Intake};
+use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::protocol::region::ScanRequest;
 use engine::protocol::{RegionRequest, Request, Response};
 use engine::sql::quote_name;
@@ -103,7 +104,11 @@ impl Backup<'_> {
         let mut intakes: BTreeMap<RegionId, Intake> =
             stream::iter(regions).buffer_unordered(PINNING).try_collect().await?;
 
-        let (mut tables, nodes) = (Vec::new(), self.client.node_count());
+        let MetaAnswer::Cluster(status) = self.frontend.ask_meta(MetaRequest::Cluster, self.within).await? else {
+            return Err(unexpected_answer());
+        };
+        let cluster = definitions::Cluster { nodes: self.client.node_count(), following: status.following };
+        let mut tables = Vec::new();
         for table in self.tables() {
             let source = table.schema.source();
             let mut files = Vec::new();
@@ -119,7 +124,7 @@ impl Backup<'_> {
             let rows: u64 = files.iter().map(|file| file.rows).sum();
             console::print(format!("{}: {}\n", table.name, count(rows, "row")))?;
             let is_paused = source.is_some_and(|source| source.is_paused);
-            tables.push(Table { definition: definitions::relation(table, nodes), files, is_paused });
+            tables.push(Table { definition: definitions::relation(table, &cluster), files, is_paused });
         }
 
         let started_at = chrono::DateTime::from_timestamp(started.as_secs().try_into().unwrap_or(0), 0);
@@ -128,8 +133,8 @@ impl Backup<'_> {
             cluster: self.client.cluster().to_owned(),
             started_at: format!("{:?}", started_at.unwrap_or_default()),
             tables,
-            views: definitions::views(&self.catalog, nodes)?,
-            sinks: definitions::sinks(&self.catalog, nodes),
+            views: definitions::views(&self.catalog, &cluster)?,
+            sinks: definitions::sinks(&self.catalog, &cluster),
             indexes: self.catalog.iter().flat_map(definitions::indexes).collect(),
             users: Vec::new(),
         })

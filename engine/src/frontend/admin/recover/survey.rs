@@ -91,14 +91,19 @@ impl Survey {
         if !self.has_majority(RegionId::META) && !self.opening.is_empty() {
             return true;
         }
+        let is_newest_damaged =
+            |region| self.newest(region).map(|one| one.last) > self.best(region).map(|one| one.last);
+        self.losses(tables).into_keys().any(is_newest_damaged) || self.unopened_member(tables).is_some()
+    }
+
+    /// A region without a majority, and a node that is still trying to open a member of it.
+    pub(crate) fn unopened_member(&self, tables: &[TableDef]) -> Option<(RegionId, NodeId)> {
         let defs = regions_of(tables);
-        self.losses(tables).into_keys().any(|region| {
-            if self.newest(region).map(|one| one.last) > self.best(region).map(|one| one.last) {
-                return true;
-            }
+        self.losses(tables).into_keys().find_map(|region| {
             let known = self.newest(region).map(|newest| &newest.status.members);
             let placed = defs.get(&region).map(|def| &def.replicas);
-            known.into_iter().chain(placed).flatten().any(|(replica, _)| self.opening.contains_key(replica))
+            let mut members = known.into_iter().chain(placed).flatten();
+            members.find_map(|(replica, _)| Some((region, *self.opening.get(replica)?)))
         })
     }
 

@@ -20,7 +20,9 @@ use crate::sql::scalar::Op;
 use crate::sql::scalar::convert::Excess;
 use crate::sql::scalar::decimal::{DIGITS, PLACES, Rounding, Size};
 use crate::sql::scalar::float::FUNCTIONS;
+use crate::sql::scalar::interval::INTERVAL;
 use crate::sql::scalar::time::{Field, instant};
+use crate::sql::tree::Tree;
 
 const MICROSECONDS: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
@@ -39,8 +41,17 @@ impl Lowering<'_> {
                 self.unify(args.iter_mut().collect(), Purpose::Chosen);
                 return Ok(Some(coalesce().call(take(args))));
             }
-            ("greatest" | "least" | "nvl", _) => self.unify(args.iter_mut().collect(), Purpose::Chosen),
+            (name @ ("greatest" | "least" | "nvl"), _) => {
+                self.unify(args.iter_mut().collect(), Purpose::Chosen);
+                if name != "nvl" && self.version.measures_intervals() && self.type_of(&args[0]) == INTERVAL {
+                    return Ok(Some(Op::Extreme { is_longest: name == "greatest" }.call(INTERVAL, take(args))));
+                }
+            }
+            ("abs" | "gcd" | "lcm", _) if types.iter().all(DataType::is_integer) => {
+                self.narrow(args.iter_mut().collect());
+            }
             ("nullif", [first, second]) if first.is_numeric() => {
+                self.narrow(args.iter_mut().collect());
                 let is_promoted = first.is_integer() && second.is_decimal() || *second == DataType::Float64;
                 self.unify(args.iter_mut().collect(), if is_promoted { Purpose::Chosen } else { Purpose::Compared });
             }
@@ -98,6 +109,7 @@ impl Lowering<'_> {
                 if !zone.is_string() && !zone.is_null() {
                     return Err(unsupported("a zone that is no string", "write a name like 'Europe/Berlin'"));
                 }
+                self.refuse_two_zones(&args[1])?;
                 let unit = if let DataType::Timestamp(TimeUnit::Nanosecond, _) = time {
                     TimeUnit::Nanosecond
                 } else {
@@ -138,10 +150,28 @@ impl Lowering<'_> {
         Ok(None)
     }
 
+    /// Refuses `(column AT TIME ZONE 'UTC') AT TIME ZONE ..` for a view's instant. That form converts a TIMESTAMP in UTC,
+    /// which such a column was in earlier releases. For an instant it converts the wrong way.
+    fn refuse_two_zones(&self, time: &Expr) -> Result<()> {
+        if let Some((Op::Zone, [zone, inner])) = Op::of(time)
+            && self.version.keeps_instants()
+            && text(zone).is_some_and(|zone| zone.eq_ignore_ascii_case("UTC"))
+            && matches!(self.type_of(time), DataType::Timestamp(_, None))
+            && inner.exists(|part| Ok(self.is_stored_instant(part)))?
+        {
+            let what = "AT TIME ZONE after AT TIME ZONE 'UTC' of a view's timestamptz";
+            return Err(unsupported(what, "the column is an instant already, so leave out AT TIME ZONE 'UTC'"));
+        }
+        Ok(())
+    }
+
     /// A sum of BIGINTs is a DECIMAL, and so is an average of any integers.
     pub(super) fn aggregate(&self, name: &str, arguments: &mut [Expr]) -> Result<()> {
         let [argument] = arguments else { return Ok(()) };
         self.make_signed(argument);
+        if matches!(name, "max" | "min") {
+            self.narrow(vec![&mut *argument]);
+        }
         let of = self.type_of(argument);
         let Some(size) = Size::of(&of).filter(|_| !of.is_null()) else { return Ok(()) };
         let size = match name {

@@ -1,5 +1,6 @@
 //! Applies the rewrite to a node of a plan, and keeps the node's columns in step with its expressions.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, Metadata};
@@ -12,7 +13,7 @@ use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, Projection
 use datafusion::optimizer::simplify_expressions::ExprSimplifier;
 use datafusion::prelude::ident;
 
-use super::origin::inputs_of;
+use super::origin::{inputs_of, is_instant};
 use super::{Lowering, Purpose, text};
 use crate::catalog::PlanVersion;
 use crate::sql::budget::Budget;
@@ -31,17 +32,26 @@ pub(in crate::sql) fn lowered_node(
     let lowering = Lowering { schema: &schema, inputs: &inputs, simplifier, version };
     let node = match node {
         LogicalPlan::Values(values) => return lowering.rows(values.values).map(Transformed::yes),
-        LogicalPlan::RecursiveQuery(query) => return with_planned_types(query).map(Transformed::yes),
+        LogicalPlan::RecursiveQuery(query) => {
+            return lowering.with_lengths(Transformed::yes(with_planned_types(query)?));
+        }
         node => node,
     };
 
     let names = NamePreserver::new(&node);
+    let has_outputs = matches!(node, LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_));
     let named = |expr: Expr| {
         if matches!(expr, Expr::Column(_)) {
             return Ok(Transformed::no(expr));
         }
         let in_time = |part: Expr| budget.check_time().and_then(|()| lowering.part(part));
-        let lowered = expr.clone().transform_up(in_time)?.data;
+        let mut lowered = expr.clone().transform_up(in_time)?.data;
+        if has_outputs {
+            lowering.narrow(vec![match &mut lowered {
+                Expr::Alias(alias) => alias.expr.as_mut(),
+                output => output,
+            }]);
+        }
         Ok(if lowered == expr { Transformed::no(expr) } else { Transformed::yes(names.save(&expr).restore(lowered)) })
     };
     let lowered = node.rewrite_expressions(|expr| match expr {
@@ -50,6 +60,7 @@ pub(in crate::sql) fn lowered_node(
         Expr::AggregateFunction(ref call) if call.func.name() == "grouping" => expr.map_children(named),
         expr => named(expr),
     })?;
+    let lowered = lowering.with_lengths(lowered)?.transform_data(|node| lowering.with_common_keys(node))?;
     if lowered.transformed { lowered.map_data(LogicalPlan::recompute_schema) } else { Ok(lowered) }
 }
 
@@ -69,13 +80,18 @@ pub(in crate::sql) fn unified_inputs(
             string_constant(input, at).unwrap_or_else(|| ident(number.to_string()))
         };
         let mut values = Vec::from_iter(inputs.iter().enumerate().map(value));
+        let lowering = Lowering { schema: &schema, inputs: &[], simplifier, version };
+        for (value, input) in values.iter_mut().zip(&inputs) {
+            if version.keeps_instants() && is_instant(input, at) {
+                *value = lowering.with_zone(take(value));
+            }
+        }
 
         let typed = types.iter().zip(&values).filter(|(of, value)| !of.is_null() && text(value).is_none());
         let typed = Vec::from_iter(typed.map(|(of, _)| *of));
         let all = |is: fn(&DataType) -> bool| !typed.is_empty() && typed.iter().all(|of| is(of));
         let is_exact = types.iter().all(|of| Size::of(of).is_some());
         if !is_exact && (all(DataType::is_numeric) || all(DataType::is_temporal)) {
-            let lowering = Lowering { schema: &schema, inputs: &[], simplifier, version };
             lowering.unify(values.iter_mut().collect(), Purpose::Chosen);
         }
 
@@ -142,10 +158,18 @@ fn with_planned_types(mut query: RecursiveQuery) -> Result<LogicalPlan> {
     })?;
     for term in [&mut query.static_term, &mut query.recursive_term] {
         let pairs = term.schema().fields().iter().zip(planned.fields());
-        let other =
-            Vec::from_iter(pairs.filter(|(is, was)| is.data_type() != was.data_type()).map(|(is, _)| is.data_type()));
-        if other.iter().any(|of| matches!(of, DataType::Decimal128(_, 1..))) {
+        let types = pairs.map(|(is, was)| (is.data_type(), was.data_type()));
+        let other = Vec::from_iter(types.filter(|(is, was)| is != was));
+        if other.iter().any(|(is, _)| matches!(is, DataType::Decimal128(_, 1..))) {
             return Err(growing());
+        }
+        if other.iter().any(|(is, was)| is.is_decimal() && !was.is_decimal()) {
+            let instead = "CAST it to BIGINT or to one DECIMAL(p, s) in both parts";
+            return Err(unsupported("a NUMERIC such as a sum of BIGINTs in WITH RECURSIVE", instead));
+        }
+        if other.iter().any(|(is, _)| matches!(is, DataType::Interval(_) | DataType::Timestamp(_, Some(_)))) {
+            let instead = "CAST it to INTERVAL or to TIMESTAMPTZ in both parts";
+            return Err(unsupported("a time whose type changes in WITH RECURSIVE", instead));
         }
         if !other.is_empty() {
             *term = Arc::new(coerce_plan_expr_for_schema(LogicalPlan::clone(term), &planned)?);

@@ -12,6 +12,7 @@ use datafusion::sql::sqlparser::ast::BinaryOperator;
 use super::{Lowering, Purpose};
 use crate::sql::scalar::Op;
 use crate::sql::scalar::decimal::{DIGITS, Size};
+use crate::sql::scalar::interval::INTERVAL;
 use crate::sql::scalar::time::nanoseconds;
 
 impl Lowering<'_> {
@@ -28,12 +29,17 @@ impl Lowering<'_> {
             Plus | Minus | Multiply | Divide | Modulo => return Ok(self.of_numbers(left, op, right)),
             // The result has the width of the left operand, and loses the bits beyond it.
             BitwiseShiftLeft | BitwiseShiftRight if self.type_of(left).is_signed_integer() => {
+                self.narrow(vec![&mut *left]);
                 let own = self.type_of(left);
                 let width = if self.is_bigint(left) { DataType::Int64 } else { DataType::Int32 };
                 let shifted = binary_expr(self.converted(take(left), &width), op, self.converted(take(right), &width));
                 return Ok(Some(self.converted(shifted, &own)));
             }
-            BitwiseAnd | BitwiseOr | BitwiseXor => [left, right].into_iter().for_each(|side| self.make_integer(side)),
+            BitwiseAnd | BitwiseOr | BitwiseXor => {
+                self.make_integer(left);
+                self.make_integer(right);
+                self.narrow(vec![left, right]);
+            }
             StringConcat if !self.type_of(left).is_binary() && !self.type_of(right).is_binary() => {
                 (*left, *right) = (self.text(take(left))?, self.text(take(right))?);
             }
@@ -46,6 +52,7 @@ impl Lowering<'_> {
     pub(super) fn of_numbers(&self, left: &mut Expr, op: Operator, right: &mut Expr) -> Option<Expr> {
         self.make_signed(left);
         self.make_signed(right);
+        self.narrow(vec![&mut *left, &mut *right]);
         let types = [self.type_of(left), self.type_of(right)];
         if types.iter().any(DataType::is_floating) && types.iter().all(|of| of.is_numeric() || of.is_null()) {
             let to =
@@ -76,7 +83,13 @@ impl Lowering<'_> {
         }
         let microseconds = Timestamp(TimeUnit::Microsecond, None);
         match (self.type_of(&left), self.type_of(&right)) {
+            (Date32, Date32) if op == Operator::Minus && self.version.has_int_constants() => {
+                return self.converted(left - right, &DataType::Int32);
+            }
             (Date32, Date32) => {}
+            (Duration(_), Duration(_)) if self.version.measures_intervals() => {
+                [&mut left, &mut right].into_iter().for_each(|side| self.convert(side, &INTERVAL));
+            }
             (Date32, days) if days.is_numeric() => self.make_integer(&mut right),
             // `exact` gives a time the unit that a constant needs.
             (Timestamp(..), Interval(_)) if right.as_literal().is_some() => {}

@@ -1,11 +1,11 @@
-//! What PostgreSQL's type of a number says, and Arrow's does not. It follows from the expressions that compute the number.
+//! What PostgreSQL's type of a value says, and Arrow's does not. It follows from the expressions that compute the value.
 //!
-//! A stored column has only its type. So a view's column of `qty * 2` is a BIGINT, like each column of that type.
+//! A stored column has only its type, and a mark if it holds instants.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use arrow::datatypes::DataType;
+use arrow::datatypes::{DataType, Field};
 use datafusion::common::DFSchema;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::datasource::source_as_provider;
@@ -23,7 +23,7 @@ use crate::sql::scalar::Op;
 use crate::sql::scalar::convert::Excess;
 use crate::sql::scalar::decimal::{PLACES, Size};
 use crate::sql::tree::Tree;
-use crate::types::PLAIN_NUMERIC;
+use crate::types::{INSTANT, PLAIN_NUMERIC};
 
 /// The functions whose result has the type of their arguments.
 const KEEPING: [&str; 18] = [
@@ -51,16 +51,24 @@ const KEEPING: [&str; 18] = [
 #[derive(Clone, Copy)]
 enum Part<'a> {
     Computed(&'a Expr),
-    Stored,
+    Stored {
+        is_instant: bool,
+    },
     /// A column of `generate_series`.
     Series,
+}
+
+impl Part<'_> {
+    fn stored(field: &Field) -> Self {
+        Part::Stored { is_instant: field.metadata().contains_key(INSTANT) }
+    }
 }
 
 /// Whether a part of some type has a property. None: it has that if one of its operands does.
 type Test<'a> = &'a dyn Fn(Part, &DataType, &DFSchema) -> Option<bool>;
 
 impl Lowering<'_> {
-    /// Whether an integer is a `bigint` in PostgreSQL. An integer constant has 64 bits here, and mostly 32 there.
+    /// Whether an integer is a `bigint` in PostgreSQL. A series has 64 bits here, and so had each constant.
     pub(super) fn is_bigint(&self, value: &Expr) -> bool {
         self.has(value, &|part, of, _| match part {
             _ if !matches!(of, DataType::Int64 | DataType::UInt64) => Some(false),
@@ -68,7 +76,7 @@ impl Lowering<'_> {
             Part::Computed(Expr::Literal(ScalarValue::Int64(Some(number)), _)) => Some(i32::try_from(*number).is_err()),
             Part::Computed(Expr::Cast(cast)) => (cast.field.name() == WRITTEN).then_some(true),
             Part::Computed(expr) => name_of(expr).is_some_and(|name| !KEEPING.contains(&name)).then_some(true),
-            Part::Stored => Some(true),
+            Part::Stored { .. } => Some(true),
         })
     }
 
@@ -92,7 +100,7 @@ impl Lowering<'_> {
     /// Whether a DOUBLE is a NUMERIC in PostgreSQL, as the root of a DECIMAL is.
     pub(super) fn stands_for_decimal(&self, value: &Expr) -> bool {
         self.has(value, &|part, of, schema| match part {
-            Part::Computed(Expr::Cast(_)) | Part::Stored | Part::Series => Some(false),
+            Part::Computed(Expr::Cast(_)) | Part::Stored { .. } | Part::Series => Some(false),
             _ if *of != DataType::Float64 => Some(false),
             Part::Computed(Expr::AggregateFunction(call)) if is_spread(call.func.name()) => {
                 Some(call.params.args.iter().all(|one| one.get_type(schema).is_ok_and(|of| !of.is_floating())))
@@ -114,7 +122,7 @@ impl Lowering<'_> {
     pub(super) fn has_open_scale(&self, value: &Expr) -> bool {
         let places = |expr: &Expr, schema: &DFSchema| Some(Size::of(&expr.get_type(schema).ok()?)?.places);
         self.has(value, &|part, of, schema| match part {
-            Part::Stored if *of == PLAIN_NUMERIC.to_arrow() => Some(true),
+            Part::Stored { .. } if *of == PLAIN_NUMERIC.to_arrow() => Some(true),
             Part::Computed(whole @ Expr::Cast(cast)) if of.is_decimal() && cast.field.name() != WRITTEN => {
                 (places(&cast.expr, schema) != places(whole, schema)).then_some(true)
             }
@@ -127,16 +135,38 @@ impl Lowering<'_> {
         })
     }
 
-    /// Searches the parts of `value`, also in the nodes below. It visits each part once.
+    /// Whether `value` is a view's instant, whose type has no zone.
+    pub(super) fn is_stored_instant(&self, value: &Expr) -> bool {
+        matches!(value, Expr::Column(_) | Expr::OuterReferenceColumn(..) | Expr::ScalarSubquery(_))
+            && self.has(value, &stored_instant)
+    }
+
+    /// Searches the parts of `value`, also in the nodes below.
     fn has(&self, value: &Expr, test: Test) -> bool {
         let inputs = Vec::from_iter(self.inputs.iter().map(Arc::as_ref));
         let mut search = Search { test, version: self.version, columns: Vec::new() };
-        let mut is_found = search.expression(value, self.schema, &inputs);
-        let mut seen = BTreeSet::new();
-        while !is_found && let Some((plan, at)) = search.columns.pop() {
-            is_found = seen.insert((std::ptr::from_ref(plan), at)) && search.column(plan, at);
+        search.expression(value, self.schema, &inputs) || search.finish()
+    }
+}
+
+/// Whether the column `at` of a lowered plan is an instant, with its zone or as a view stores it.
+pub(in crate::sql) fn is_instant(plan: &LogicalPlan, at: usize) -> bool {
+    match plan.schema().field(at).data_type() {
+        DataType::Timestamp(_, None) => {
+            Search { test: &stored_instant, version: PlanVersion::CURRENT, columns: vec![(plan, at)] }.finish()
         }
-        is_found
+        of => matches!(of, DataType::Timestamp(..)),
+    }
+}
+
+fn stored_instant(part: Part, of: &DataType, _: &DFSchema) -> Option<bool> {
+    use Expr::{AggregateFunction, Alias, Column, OuterReferenceColumn, ScalarSubquery};
+    match part {
+        _ if !matches!(of, DataType::Timestamp(_, None)) => Some(false),
+        Part::Stored { is_instant } => Some(is_instant),
+        Part::Computed(Alias(_) | Column(_) | OuterReferenceColumn(..) | ScalarSubquery(_)) => None,
+        Part::Computed(AggregateFunction(call)) if matches!(call.func.name(), "max" | "min") => None,
+        _ => Some(false),
     }
 }
 
@@ -174,6 +204,17 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
+    /// Searches the columns that are left, each once.
+    fn finish(mut self) -> bool {
+        let mut seen = BTreeSet::new();
+        while let Some((plan, at)) = self.columns.pop() {
+            if seen.insert((std::ptr::from_ref(plan), at)) && self.column(plan, at) {
+                return true;
+            }
+        }
+        false
+    }
+
     fn expression(&mut self, expr: &'a Expr, schema: &DFSchema, inputs: &[&'a LogicalPlan]) -> bool {
         let of = expr.get_type(schema).unwrap_or(DataType::Null);
         if let Some(answer) = (self.test)(Part::Computed(expr), &of, schema) {
@@ -186,7 +227,7 @@ impl<'a> Search<'a> {
                     inputs.iter().find_map(|input| Some((*input, input.schema().maybe_index_of_column(column)?)));
                 self.columns.extend(found);
             }
-            Expr::OuterReferenceColumn(..) => return (self.test)(Part::Stored, &of, schema) == Some(true),
+            Expr::OuterReferenceColumn(field, _) => return (self.test)(Part::stored(field), &of, schema) == Some(true),
             Expr::ScalarSubquery(subquery) => self.columns.push((&subquery.subquery, 0)),
             // The keys of a call do not decide its type.
             Expr::AggregateFunction(call) => operands.extend(&call.params.args),
@@ -232,9 +273,9 @@ impl<'a> Search<'a> {
             Distinct(self::Distinct::On(on)) => computed.push(&on.select_expr[at]),
             Union(_) => self.columns.extend(inputs.iter().map(|input| (*input, at))),
             TableScan(scan) if self.is_series(scan) => stored = Some(Part::Series),
-            Unnest(_) => stored = Some(Part::Stored),
+            Unnest(_) => stored = Some(Part::stored(plan.schema().field(at))),
             _ if at < first => self.columns.push((inputs[0], at)),
-            _ => stored = Some(Part::Stored),
+            _ => stored = Some(Part::stored(plan.schema().field(at))),
         }
         if let Some(part) = stored {
             return (self.test)(part, plan.schema().field(at).data_type(), plan.schema()) == Some(true);

@@ -13,12 +13,12 @@ use crate::sql::view::condition::{always_fits, is_safe};
 const TOTAL: [&str; 8] = ["coalesce", "nullif", "lower", "upper", "btrim", "ltrim", "rtrim", "character_length"];
 
 /// False only if `expr` has a result for every row of `input`.
-pub(super) fn can_fail(expr: &Expr, input: &DFSchema) -> bool {
-    expr.exists(|part| Ok(!is_safe(part, input) && !is_total(part, input))).unwrap_or(true)
+pub(super) fn can_fail(expr: &Expr, input: &DFSchema, has_int_constants: bool) -> bool {
+    expr.exists(|part| Ok(!is_safe(part, input) && !is_total(part, input, has_int_constants))).unwrap_or(true)
 }
 
 /// The operations beyond [`is_safe`] that cannot fail. Older plan versions depend on that list.
-fn is_total(expr: &Expr, input: &DFSchema) -> bool {
+fn is_total(expr: &Expr, input: &DFSchema, has_int_constants: bool) -> bool {
     let type_of = |expr: &Expr| expr.get_type(input).unwrap_or(DataType::Null);
     let fits_int = |operand: &Expr| match operand {
         Expr::Literal(ScalarValue::Int64(Some(value)), _) => i32::try_from(*value).is_ok(),
@@ -41,7 +41,11 @@ fn is_total(expr: &Expr, input: &DFSchema) -> bool {
             Operator::Plus | Operator::Minus | Operator::Multiply => {
                 type_of(expr) == DataType::Int64 && fits_int(left) && fits_int(right)
             }
-            Operator::Divide | Operator::Modulo => matches!(**right, Expr::Literal(ScalarValue::Int64(Some(1..)), _)),
+            Operator::Divide | Operator::Modulo => match **right {
+                Expr::Literal(ScalarValue::Int64(Some(1..)), _) => true,
+                Expr::Literal(ScalarValue::Int32(Some(1..)), _) => has_int_constants,
+                _ => false,
+            },
             _ => false,
         },
         _ => false,

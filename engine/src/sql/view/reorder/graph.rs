@@ -35,6 +35,8 @@ pub(super) struct Graph {
     pub padded: Inputs,
     /// The input of each column.
     owners: BTreeMap<String, usize>,
+    /// Of the plan version.
+    has_int_constants: bool,
 }
 
 /// A table, a UNION, an aggregate, a top-N, or the whole right side of a left join. Its legs have its own filters.
@@ -81,7 +83,7 @@ pub(super) struct Step<'a> {
 impl Graph {
     /// The graph of the join `stage`, its written order, and its outputs over the columns of the inputs.
     pub(crate) fn of(walk: &mut Walk, stage: &Stage, pairing: &Pairing) -> Result<(Graph, Tree, Vec<Expr>)> {
-        let mut graph = Graph::default();
+        let mut graph = Graph { has_int_constants: walk.version.has_int_constants(), ..Graph::default() };
         let (written, outputs) = graph.add_join(walk, stage, pairing)?;
         graph.narrow_constant_keys();
         graph.drop_unmatched_padding();
@@ -144,7 +146,7 @@ impl Graph {
         for filter in over_inputs(&stage.select.filters)? {
             let written = sides[0] | sides[1];
             let term = self.term(filter, &all, written);
-            self.filters.push(Filter { can_fail: can_fail(&term.expr, &all), term, written });
+            self.filters.push(Filter { can_fail: can_fail(&term.expr, &all, self.has_int_constants), term, written });
         }
         for (a, b) in over_inputs(&pairing.keys[0])?.into_iter().zip(over_inputs(&pairing.keys[1])?) {
             let terms = vec![self.term(a, &all, sides[0]), self.term(b, &all, sides[1])];
@@ -188,7 +190,10 @@ impl Graph {
     fn term(&self, expr: Expr, columns: &DFSchema, written: Inputs) -> Term {
         let owners = expr.column_refs().into_iter().filter_map(|column| self.owners.get(column.name()));
         let needs = owners.fold(0, |all, at| all | (1 << at));
-        Term { needs: if needs == 0 || can_fail(&expr, columns) { written } else { needs }, expr }
+        Term {
+            needs: if needs == 0 || can_fail(&expr, columns, self.has_int_constants) { written } else { needs },
+            expr,
+        }
     }
 
     /// Lets a join on a constant wait only for the inputs that its other side is compared with: `n > (SELECT avg(n) ..)`.

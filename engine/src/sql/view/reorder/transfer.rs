@@ -42,7 +42,9 @@ impl Walk<'_> {
             let filter = replaced(filter, &key, &to.expr)?;
             for Leg { select, .. } in legs.iter_mut() {
                 let filter = self.written_out(&filter, columns, &select.outputs)?;
-                if !can_fail(&filter, &select.input) && !select.filters.contains(&filter) {
+                if !can_fail(&filter, &select.input, self.version.has_int_constants())
+                    && !select.filters.contains(&filter)
+                {
                     select.filters.push(filter);
                     has_new = true;
                 }
