@@ -143,7 +143,8 @@ impl Log {
     ) -> Result<Arc<Log>, OpenError> {
         let recovered = replay::recover(&*disk, dir).await?;
         let (segments, torn_bytes, rotten) = (recovered.files.len() as u64, recovered.torn_bytes, recovered.rotten);
-        let (segment_bytes, cache_bytes) = (options.log_segment_bytes, options.log_cache_bytes);
+        let cache_bytes = options.log_cache_bytes.min((options.write_buffer_bytes / 2).max(8 << 20));
+        let segment_bytes = options.log_segment_bytes;
         let shared = Arc::new(Shared::new(disk, dir, segment_bytes, cache_bytes, events, recovered));
         shared.events.emit(|| Event::LogOpened { segments, torn_bytes, rotten });
         // Recovery has synced all entries that it found, including those that were never acknowledged.

@@ -141,7 +141,7 @@ impl Limits {
     pub(crate) fn of(options: &Options) -> Limits {
         Limits {
             flush: options.write_buffer_bytes,
-            stall: Each { region: options.region_buffer_stall_bytes, node: options.write_buffer_stall_bytes },
+            stall: Each { region: options.region_buffer_stall_bytes, node: options.write_buffer_stall() },
             reject: Each { region: options.region_buffer_reject_bytes, node: options.write_buffer_reject_bytes },
             queue: (options.rpc_window / 8).max(1),
         }

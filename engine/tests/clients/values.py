@@ -28,8 +28,9 @@ RUST = re.compile(r"\w \{ \w+: |Some\(|Ident\b|Span\(")
 # JavaScript's drivers return these as numbers, and wider ones as strings.
 NARROW_TYPES = ("int2", "int4")
 
-# The most queries that may be refused where PostgreSQL has a value for each row.
-REFUSED_MAX = 0.15
+# The most queries that may be refused where PostgreSQL has a value for each row: of the even seeds, and of the odd ones.
+# Several shapes of the odd seeds exist to be refused.
+REFUSED_MAX = (0.15, 0.3)
 
 
 def plain(cell: Any) -> Any:
@@ -102,7 +103,8 @@ class Values(unittest.TestCase):
 
     def test_a_drawn_value_is_postgresqls_or_is_refused(self) -> None:
         counts: collections.Counter[str] = collections.Counter()
-        for seed in range(ARGUMENTS.first, ARGUMENTS.first + ARGUMENTS.seeds * ARGUMENTS.step, ARGUMENTS.step):
+        seeds = range(ARGUMENTS.first, ARGUMENTS.first + ARGUMENTS.seeds * ARGUMENTS.step, ARGUMENTS.step)
+        for seed in seeds:
             sql = expressions.query(seed)
             with self.subTest(sql, seed=seed):
                 found, expected = rows(self.server, sql), rows(self.postgres, sql)
@@ -127,7 +129,7 @@ class Values(unittest.TestCase):
                     else:
                         self.assertRegex(self.refusal(viewed), "not a column type|window function|in a materialized view")
         print(dict(counts))
-        self.assertLessEqual(counts["refused"], math.ceil(REFUSED_MAX * ARGUMENTS.seeds))
+        self.assertLessEqual(counts["refused"], math.ceil(sum(REFUSED_MAX[seed % 2] for seed in seeds)))
 
     def test_each_edit_gives_postgresqls_value(self) -> None:
         select = "SELECT id, {} AS x FROM v".format

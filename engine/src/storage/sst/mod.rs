@@ -34,7 +34,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{FileId, damaged};
 use crate::error::{Error, IoKind};
-use crate::types::{IndexId, Key, Schema, Sequence};
+use crate::types::{Column, IndexId, Key, Schema, Sequence};
 
 /// The manifest's record of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +114,18 @@ struct Group {
     rows: u32,
     /// CRC-32 of each column chunk.
     checksums: Vec<u32>,
+}
+
+/// The rows that a flush or a compaction handles at a time, if each takes `row_bytes` in memory. They take about 1 MiB,
+/// but fewer than 256 rows would be slow.
+pub(crate) fn rows_at_a_time(row_bytes: usize) -> usize {
+    ((1 << 20) / row_bytes.max(1)).max(256)
+}
+
+/// The least memory of a decoded row. A NULL takes it too, although it takes almost no space in a file.
+fn fixed_row_bytes(schema: &Schema) -> usize {
+    let width = |column: &Column| column.column_type.to_arrow().primitive_width().unwrap_or(size_of::<i32>());
+    schema.columns().iter().map(width).sum::<usize>().max(1)
 }
 
 /// The folder of a replica's SSTs.

@@ -92,6 +92,30 @@ fn a_row_group_of_wide_rows_is_short() {
 }
 
 #[test]
+fn a_batch_of_very_many_nulls_is_short() {
+    let columns = (0..1_024).map(|at| column(at + 1, &format!("c{at}"), ColumnType::Int64)).collect();
+    let (schema, disk) = (Arc::new(Schema::new(1, columns, &["c0".to_string()], None).unwrap()), disk());
+    let memtable = Arc::new(Memtable::new(schema));
+    let row = |k: i64| (Op::Put, [vec![Value::Int(k)], vec![Value::Null; 1_023]].concat());
+    put(&memtable, &(0..1_100).map(row).collect::<Vec<_>>(), Sequence(1));
+    let sst = open(&disk, &flush(&disk, 1, &[memtable], &Options::default()).unwrap());
+    let content = sst.content().unwrap();
+    assert_eq!(content.batch_rows(8_192), 1_024, "8 MiB");
+    assert_eq!(content.footer.metadata().row_group(0).column(1).compression(), parquet::basic::Compression::SNAPPY);
+}
+
+#[test]
+fn a_repeated_long_text_counts_with_its_decoded_size() {
+    let (memtable, disk) = (Arc::new(Memtable::new(schema())), disk());
+    let row = |k: i64| {
+        (Op::Put, vec![Value::Int(k), Value::Timestamp(k), Value::String("a".into()), Value::String("x".repeat(4_000))])
+    };
+    put(&memtable, &(0..600).map(row).collect::<Vec<_>>(), Sequence(1));
+    let sst = open(&disk, &flush(&disk, 1, &[memtable], &Options::default()).unwrap());
+    assert_eq!((sst.decoded_row_bytes() / 100, sst.content().unwrap().index.block_rows), (40, 262));
+}
+
+#[test]
 fn a_block_of_large_binary_cells_ends_its_row_group() {
     let columns = vec![column(1, "k", ColumnType::Int64), column(2, "b", ColumnType::Binary)];
     let (schema, disk) = (Arc::new(Schema::new(1, columns, &["k".to_string()], None).unwrap()), disk());

@@ -15,7 +15,9 @@ use parquet::file::properties::{EnabledStatistics, WriterProperties};
 use parquet::schema::types::ColumnPath;
 use tokio::task::yield_now;
 
-use super::{FORMAT, FileMeta, Group, INDEX_KEY, Index, SECTOR_BYTES, SECTORS_KEY, folder, path, unwritable};
+use super::{
+    FORMAT, FileMeta, Group, INDEX_KEY, Index, SECTOR_BYTES, SECTORS_KEY, fixed_row_bytes, folder, path, unwritable,
+};
 use crate::disk::{Disk, File, Open, remove_if_there};
 use crate::error::{Error, Result};
 use crate::options::{Options, Scale};
@@ -29,6 +31,12 @@ const ZSTD_LEVEL: i32 = 1;
 
 /// Maximum rows of a block, the unit of decoding. The index has the first key of each block.
 const BLOCK_ROWS: usize = 2_048;
+
+/// A block of very many columns has fewer rows, so that it takes about this much memory when it is decoded.
+const BLOCK_FIXED_BYTES: usize = 8 << 20;
+
+/// A file with more columns uses Snappy. With zstd, each column of each reader and writer has a context of its own.
+const ZSTD_COLUMNS_MAX: usize = 256;
 
 /// A block ends, with its row group, at this many bytes in BINARY columns. A view merges a few of its chunks at a time,
 /// and would otherwise decode megabytes of each file for them.
@@ -65,7 +73,7 @@ pub async fn write(
     let path = path(dir, id);
     let file =
         disk.open(&path, Open::Create).await.map_err(|err| Error::io(&err, format_args!("create SST {path}")))?;
-    let encoder = Encoder::new(schema, options, rows.most()).map_err(|err| unwritable(&path, err));
+    let encoder = Encoder::new(schema, options, rows.most(), &first).map_err(|err| unwritable(&path, err));
     let written = match encoder {
         Ok(encoder) => write_rows(&*file, &path, id, encoder, limit, first, rows).await,
         Err(err) => Err(err),
@@ -165,13 +173,19 @@ struct Encoder {
 }
 
 impl Encoder {
-    /// An encoder for at most `most` rows.
-    fn new(schema: &Schema, options: &Options, most: u64) -> Result<Encoder, ParquetError> {
+    /// An encoder for at most `most` rows, which begin with `first`.
+    fn new(schema: &Schema, options: &Options, most: u64, first: &Rows) -> Result<Encoder, ParquetError> {
         let clamp = |rows: u64| usize::try_from(rows).unwrap_or(usize::MAX).clamp(1, u32::MAX as usize);
         let group_rows = clamp(options.sst_row_group_rows);
         let block_rows = clamp(options.scan_batch_rows).min(group_rows).min(BLOCK_ROWS);
+        let block_rows = block_rows.min((BLOCK_FIXED_BYTES / fixed_row_bytes(schema)).max(1));
+        let texts = first.batch.columns().iter().filter_map(|cells| cells.as_string_opt::<i32>());
+        let text_bytes: usize =
+            texts.map(|texts| (texts.value_offsets()[texts.len()] - texts.value_offsets()[0]) as usize).sum();
+        let block_rows = block_rows.min(super::rows_at_a_time(text_bytes / first.len().max(1)));
         let compression = match most {
             ..LEAST_COMPRESSED => Compression::UNCOMPRESSED,
+            _ if schema.columns().len() > ZSTD_COLUMNS_MAX => Compression::SNAPPY,
             _ => Compression::ZSTD(ZstdLevel::try_new(ZSTD_LEVEL)?),
         };
         let has_sectors = most.min(group_rows as u64) > block_rows as u64;

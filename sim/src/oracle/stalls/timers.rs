@@ -81,7 +81,7 @@ impl Timers {
         self.page_rows = self.page_rows.into_iter().chain([options.scan_batch_rows]).min();
         self.write_rows = self.write_rows.into_iter().chain([options.atomic_bytes() / LARGE_ROW_BYTES]).min();
         self.is_cramped |= options.fill_buffer() < AMPLE_BYTES || options.rpc_window < AMPLE_WINDOW;
-        self.has_small_buffers |= options.write_buffer_stall_bytes.min(options.region_buffer_stall_bytes) < AMPLE_BYTES;
+        self.has_small_buffers |= options.write_buffer_stall().min(options.region_buffer_stall_bytes) < AMPLE_BYTES;
     }
 
     /// The longest time for which work may stand still without a reason.

@@ -305,7 +305,8 @@ pub(super) fn with_settings(options: &Options, settings: &Table) -> Options {
 
 /// The options of a simulated node where a scenario sets none.
 pub(super) fn usual() -> Table {
-    as_table(default_options())
+    let options = default_options();
+    as_table(Options { write_buffer_stall_bytes: options.write_buffer_stall(), ..options })
 }
 
 /// The second option is at least so many times the first, in halves. Election timeouts need room to differ.

@@ -47,8 +47,12 @@ impl Lowering<'_> {
                     return Ok(Some(Op::Extreme { is_longest: name == "greatest" }.call(INTERVAL, take(args))));
                 }
             }
-            ("abs" | "gcd" | "lcm", _) if types.iter().all(DataType::is_integer) => {
+            (name @ ("abs" | "gcd" | "lcm"), _) if types.iter().all(DataType::is_integer) => {
                 self.narrow(args.iter_mut().collect());
+                let is_narrow = |argument| matches!(self.type_of(argument), DataType::Int16 | DataType::Int32);
+                if name != "abs" && self.version.has_int_constants() && args.iter().all(is_narrow) {
+                    return Ok(Some(self.converted(func.call(take(args)), &DataType::Int32)));
+                }
             }
             ("nullif", [first, second]) if first.is_numeric() => {
                 self.narrow(args.iter_mut().collect());

@@ -167,6 +167,9 @@ fn with_planned_types(mut query: RecursiveQuery) -> Result<LogicalPlan> {
             let instead = "CAST it to BIGINT or to one DECIMAL(p, s) in both parts";
             return Err(unsupported("a NUMERIC such as a sum of BIGINTs in WITH RECURSIVE", instead));
         }
+        if other.iter().any(|(is, was)| is.is_floating() && **was != DataType::Float64) {
+            return Err(unsupported("a float whose type changes in WITH RECURSIVE", "CAST it to DOUBLE in both parts"));
+        }
         if other.iter().any(|(is, _)| matches!(is, DataType::Interval(_) | DataType::Timestamp(_, Some(_)))) {
             let instead = "CAST it to INTERVAL or to TIMESTAMPTZ in both parts";
             return Err(unsupported("a time whose type changes in WITH RECURSIVE", instead));
