@@ -48,20 +48,28 @@ impl CreateView {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::frontend::testing::Cluster;
-    use crate::sql::{Planner, Statement, parse};
-    use crate::types::Timestamp;
+    use std::collections::BTreeMap;
+    use std::sync::Arc;
 
-    #[tokio::test]
-    async fn a_restored_view_is_new_unless_that_could_break_it() {
-        let session = Cluster::new().session();
-        let mut feeders = std::collections::BTreeMap::new();
-        for (name, columns) in [("t", "k INT PRIMARY KEY, n INT"), ("u", "n NUMERIC PRIMARY KEY")] {
-            session.execute(&format!("CREATE TABLE {name} ({columns})")).await.unwrap();
-            let table = session.definition(name, std::time::Duration::from_secs(5)).await.unwrap();
-            feeders.insert(name.to_string(), table);
-        }
+    use super::*;
+    use crate::catalog::{CreateTable, TableDef};
+    use crate::sql::{Planner, Statement, parse};
+    use crate::types::{TableId, Timestamp};
+
+    fn table(id: u32, sql: &str) -> (String, Arc<TableDef>) {
+        let Statement::CreateTable(table) = parse(sql).unwrap() else { panic!("{sql}") };
+        let CreateTable { name, schema, partition, .. } =
+            table.resolve(&Planner::new().evaluator(Timestamp(0))).unwrap();
+        let (id, regions, indexes) = (TableId(id), Vec::new(), BTreeMap::new());
+        (name.clone(), Arc::new(TableDef { id, name, schema, partition, regions, view: None, indexes }))
+    }
+
+    #[test]
+    fn a_restored_view_is_new_unless_that_could_break_it() {
+        let feeders = BTreeMap::from([
+            table(1, "CREATE TABLE t (k INT PRIMARY KEY, n INT)"),
+            table(2, "CREATE TABLE u (n NUMERIC PRIMARY KEY)"),
+        ]);
         let [newest, earlier] = [0, 1].map(|at| STORED_VERSIONS[at]);
         for (query, had, version) in [
             ("SELECT k % 10 AS g, count(*) FROM t GROUP BY 1", None, newest),
