@@ -6,6 +6,7 @@ mod change;
 mod findings;
 mod plan_version;
 mod stack;
+mod unique;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,8 @@ pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::plan_version::PlanVersion;
 pub use self::stack::successors;
 pub(crate) use self::stack::{Stack, StackPlace, Stage, stage_name};
+pub use self::unique::FailedIndex;
+pub(crate) use self::unique::check_unique_indexes;
 pub use self::view::ViewDef;
 use crate::error::{Error, Invalid, Result};
 use crate::types::{

@@ -141,6 +141,7 @@ pub enum Invalid {
     UnknownUser,
     DuplicateUser,
     SourceStopped,
+    UniqueViolation,
 }
 
 /// Kinds of [`Error::Io`], as far as a caller could tell them apart.
@@ -211,6 +212,7 @@ impl Error {
     /// | `wrong_type` | a value has the wrong type and needs a CAST, or an ALTER names a type that cannot hold every value |
     /// | `out_of_range` | a value has the right type but does not fit, or a computation overflows |
     /// | `not_null` | a NOT NULL column would be NULL |
+    /// | `unique_violation` | two rows would have one value of a unique index, or its fill has found two; the message names the index and the value |
     /// | `missing_key` | a row has no value for a key column, or a source has no PRIMARY KEY |
     /// | `partition_gap` | some rows would belong to no partition; the message has an example |
     /// | `partition_overlap` | some rows would belong to two partitions; the message has an example |
@@ -264,6 +266,7 @@ impl Error {
         "wrong_type",
         "out_of_range",
         "not_null",
+        "unique_violation",
         "missing_key",
         "partition_gap",
         "partition_overlap",
@@ -395,6 +398,7 @@ impl Invalid {
             Invalid::WrongType => "wrong_type",
             Invalid::OutOfRange => "out_of_range",
             Invalid::NotNull => "not_null",
+            Invalid::UniqueViolation => "unique_violation",
             Invalid::MissingKey => "missing_key",
             Invalid::PartitionGap => "partition_gap",
             Invalid::PartitionOverlap => "partition_overlap",

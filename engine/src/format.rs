@@ -22,10 +22,11 @@
 //! | entries that only earlier releases wrote | `region/legacy.rs`; `catalog/change/stored.rs`, `meta/state/legacy.rs` | |
 //! | rows in an entry | `types/batch.rs` | an Arrow IPC record batch message |
 //! | meta `Entry`, `MetaState`; the file `catalog` | `meta/command.rs`; `server/meta_replica.rs` | 7, in the first byte |
-//! | users, placement, successors, health, lineages of sinks, recoveries, due fences, stopped nodes, tables that follow the cluster: sections after `MetaState`, absent while empty | `meta/state/sections.rs` | meta's |
+//! | users, placement, successors, health, lineages of sinks, recoveries, due fences, stopped nodes, tables that follow the cluster, failed indexes: sections after `MetaState`, absent while empty | `meta/state/sections.rs` | meta's |
 //! | manifest: `CURRENT`, checkpoint, delta | `storage/manifest.rs` | `SBM2`, `SBK4`, `SBD4` |
 //! | the level of a file in a manifest | `storage/sst/mod.rs` | 0 from a flush, 1 from a compaction, 2 from `ADMIN COMPACT TABLE t STRICT WINDOW` |
 //! | `TableDef` and `ReplicatedState` in a manifest | `catalog.rs`, `region/side.rs` | |
+//! | an index's definition; the check of a unique one | `types/index.rs`, `region/unique/check.rs` | |
 //! | a source's definition and offsets | `types/source.rs`, `protocol/source.rs` | |
 //! | the offsets and files that a restore gives a region | `protocol/intake.rs` | |
 //! | a sink's definition, epoch, tails and entries | `types/sink.rs`, `protocol/sink.rs` | |
@@ -58,7 +59,7 @@ use serde::de::DeserializeOwned;
 use crate::error::{Error, Invalid, Result};
 
 /// The format that this program writes. It opens stores of this format and of every lower one.
-pub const STORE_FORMAT: u32 = 21;
+pub const STORE_FORMAT: u32 = 22;
 
 /// The error for intact bytes that this program cannot read. `what` names them, `detail` says what is unknown.
 pub(crate) fn unknown(what: &str, detail: impl Display) -> Error {

@@ -90,12 +90,12 @@ async fn cell(cluster: &Cluster, query: &str) -> String {
     sql(cluster, query).await.unwrap().lines().nth(3).unwrap().replace(['|', ' '], "")
 }
 
-/// Replaces `@name` with the newest job of that view.
+/// Replaces `@name` with the newest job of that view or index.
 async fn with_job(cluster: &Cluster, line: &str) -> String {
     let Some(view) = line.split(' ').find_map(|word| word.strip_prefix('@')) else { return line.to_string() };
     line.replace(
         &format!("@{view}"),
-        &cell(cluster, &format!("SELECT max(job_id) FROM sys.fills WHERE object = '{view}'")).await,
+        &cell(cluster, &format!("SELECT max(job_id) FROM sys.fills WHERE split_part(object, ' ', 1) = '{view}'")).await,
     )
 }
 

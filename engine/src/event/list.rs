@@ -996,4 +996,33 @@ events! {
         /// The replica.
         replica: ReplicaId,
     }
+    /// A replica applied a step of the check that ends the fill of a unique index.
+    UniqueChecked {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// The index.
+        index: IndexId,
+        /// Whether the region has passed the check with this step.
+        is_last: bool,
+    }
+    /// The check of a unique index found two rows with one value, so its fill fails.
+    DuplicateFound {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// The index.
+        index: IndexId,
+    }
+    /// A write was refused when it was applied, because two rows would have one value of a unique index.
+    DuplicateRefused {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// The index.
+        index: IndexId,
+    }
 }

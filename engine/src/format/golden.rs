@@ -17,6 +17,9 @@ use serde::Serialize;
 use serde::de::value::Error;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, IntoDeserializer, Visitor};
 
+/// The enums that have replaced a boolean. The sample of that was `true`, so their first two variants change places.
+const FORMER_BOOLEANS: [&str; 1] = ["IndexMode"];
+
 /// The lines of some stored types.
 #[derive(Default)]
 pub(crate) struct Golden(BTreeSet<String>);
@@ -193,7 +196,8 @@ impl<'de> de::Deserializer<'de> for &mut Sampler {
             self.pending.extend((1..variants.len() as u32).map(|variant| [&before[..], &[variant]].concat()));
         }
         let start = self.bytes.len();
-        let index = self.emit(self.choices.get(self.enums).copied().unwrap_or(0));
+        let choice = self.choices.get(self.enums).copied().unwrap_or(0);
+        let index = self.emit(choice ^ u32::from(FORMER_BOOLEANS.contains(&name)));
         self.enums += 1;
         let name = format!("{name}::{}", variants[index as usize]);
         visitor.visit_enum(Variant { sampler: self, name, index, start })

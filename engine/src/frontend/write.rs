@@ -329,7 +329,11 @@ impl Frontend {
                 Ok(Response::Write(written)) => return Ok(written),
                 Ok(other) => return Err(mismatch(&other)),
                 // The region remembers these like a success: they are the outcome of the first copy, too.
-                Err(err @ (Error::Conflict { .. } | Error::SchemaChanged { .. })) => return Err(err),
+                Err(
+                    err @ (Error::Conflict { .. }
+                    | Error::SchemaChanged { .. }
+                    | Error::Invalid { code: Invalid::UniqueViolation, .. }),
+                ) => return Err(err),
                 // The region may hold the file's checksum of format 1. It remembers its refusal under this id.
                 Err(Error::Invalid { code: Invalid::DuplicateFile, .. }) if in_format_1.is_some() => {
                     (file, id) = (in_format_1.take(), open.part(region.id));
@@ -402,8 +406,13 @@ impl Written {
                 Some(failure) if part.rows > 0 => {
                     in_part = true;
                     let (region, all) = (part.region.id, part.chunks + part.left.len());
-                    let message = format!("region {region} applied only {} of {all} pieces: {failure}", part.chunks);
-                    failures.push(Error::Unknown { message });
+                    let applied = format!("region {region} applied only {} of {all} pieces", part.chunks);
+                    failures.push(match failure {
+                        Error::Invalid { code: code @ Invalid::UniqueViolation, message, .. } => {
+                            Error::invalid(code, format!("{applied}: {message}"))
+                        }
+                        failure => Error::Unknown { message: format!("{applied}: {failure}") },
+                    });
                 }
                 Some(failure) => failures.push(failure),
             }

@@ -6,7 +6,7 @@
 //! drop     Unpublished -> Dropping -> (ended: done)
 //! truncate Truncating  -> (ended: done)
 //! alter    Altering    -> (ended: done)
-//! index    Indexing    -> (ended: the index is ready)
+//! index    Indexing    -> (ended: the index is ready; or failed, and an alter drops it)
 //! move     Making -> Joining -> Switching -> Leaving -> (ended: done)
 //!              \         \____________\__> Retracting -> Withdrawing -> (ended: failed)
 //!               \_________________________________________^
@@ -36,6 +36,7 @@ use super::command::{Progress, Reached, StatementId, Step};
 use super::view::{After, Doing, ViewWork};
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
+use crate::protocol::region::IndexStatus;
 use crate::protocol::{ProcedureRef, RegionRequest, Replacement, Request, Response};
 use crate::types::{IndexId, NodeId, ProcedureId, RegionId, ReplicaId, Schema, TableId};
 
@@ -348,7 +349,7 @@ impl Procedure {
     /// Interprets the replies to [`Procedure::next`]. `None` means no progress, and the caller retries.
     ///
     /// Timeouts, dead nodes and full disks are temporary. Only `Invalid`, which every retry would get too, aborts a
-    /// procedure: an undecided creation, or a move whose new replica does not vote yet.
+    /// procedure: an undecided creation, or a move whose new replica does not vote yet. A duplicate fails an index.
     pub fn progress(&self, answers: impl IntoIterator<Item = (Target, Result<Response>)>) -> Option<Progress> {
         if let ProcedureState::View(work) = &self.state {
             let answers: Vec<(Target, Result<Response>)> = answers.into_iter().collect();
@@ -369,10 +370,12 @@ impl Procedure {
                     regions.insert(region);
                 }
                 (ProcedureState::GroupsFormed { .. }, ..) => {}
-                (ProcedureState::Indexing { index, .. }, Target::Region(region), Ok(Response::Indexes(status)))
-                    if status.iter().any(|one| one.index == *index && one.is_complete) =>
-                {
-                    regions.insert(region);
+                (ProcedureState::Indexing { index, .. }, Target::Region(region), Ok(Response::Indexes(status))) => {
+                    match status.into_iter().find(|one| one.index == *index) {
+                        Some(IndexStatus { failure: Some(error), .. }) => return Some(Progress::Refused(error)),
+                        Some(IndexStatus { is_complete: true, .. }) => _ = regions.insert(region),
+                        _ => {}
+                    }
                 }
                 (
                     ProcedureState::ReplicasCreated { .. }

@@ -118,6 +118,7 @@ fn invalid_state(code: Invalid, reason: Option<&Reason>) -> &'static str {
         Invalid::WrongType => "42804",
         Invalid::OutOfRange => "22003",
         Invalid::NotNull | Invalid::MissingKey => "23502",
+        Invalid::UniqueViolation => "23505",
         Invalid::PartitionGap | Invalid::PartitionOverlap | Invalid::PartitionRule => "42P17",
         Invalid::Option => "22023",
         Invalid::Schema => "42P16",

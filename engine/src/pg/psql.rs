@@ -293,6 +293,10 @@ impl<'a> Relation<'a> {
         self.index.is_none_or(|index| self.table.is_index_ready(index.id))
     }
 
+    fn is_unique(&self) -> bool {
+        self.index.is_some_and(|index| index.is_unique)
+    }
+
     fn row(&self) -> Row {
         let (kind, kind_name) = self.kind();
         let options = self.table.schema.options().to_string();
@@ -335,11 +339,12 @@ impl<'a> Relation<'a> {
 
     /// The row key of a table, then the indexes.
     fn index_rows(&self) -> Vec<Row> {
-        let row = |name: String, is_key: bool, is_valid: bool, columns: Vec<&Column>| {
+        let row = |name: String, is_key: bool, is_unique: bool, is_valid: bool, columns: Vec<&Column>| {
             let names: Vec<String> = columns.iter().map(|column| quote_name(&column.name)).collect();
             vec![
                 ("relname", name),
                 ("indisprimary", flag(is_key)),
+                ("indisunique", flag(is_unique)),
                 ("indisvalid", flag(is_valid)),
                 ("pg_get_indexdef (", format!(" USING {} ({})", Relation::METHOD, names.join(", "))),
             ]
@@ -349,15 +354,25 @@ impl<'a> Relation<'a> {
             schema.key().iter().map(|at| &schema.columns()[*at]).filter(|column| shown.contains(column)).collect();
         // The visible part of a view's row key need not be unique.
         let key = (!key.is_empty() && self.table.view.is_none())
-            .then(|| row(format!("{}_pkey", self.name()), true, true, key));
+            .then(|| row(format!("{}_pkey", self.name()), true, true, true, key));
         let indexes = Relation::all(self.table).skip(1);
         key.into_iter()
-            .chain(indexes.map(|index| row(index.name().into(), false, index.is_valid(), index.columns())))
+            .chain(
+                indexes
+                    .map(|index| row(index.name().into(), false, index.is_unique(), index.is_valid(), index.columns())),
+            )
             .collect()
     }
 
     fn index_details(&self) -> Option<Row> {
         let (method, table) = (Relation::METHOD.to_string(), self.table.name.clone());
-        self.index.map(|_| vec![("indisvalid", flag(self.is_valid())), ("amname", method), ("relname", table)])
+        self.index.map(|_| {
+            vec![
+                ("indisunique", flag(self.is_unique())),
+                ("indisvalid", flag(self.is_valid())),
+                ("amname", method),
+                ("relname", table),
+            ]
+        })
     }
 }

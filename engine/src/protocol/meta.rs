@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterChange, ClusterStatus};
 use crate::access::{UserChange, Users};
-use crate::catalog::{CreateTable, TableDef};
+use crate::catalog::{CreateTable, FailedIndex, TableDef};
 use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableId, Timestamp};
 
 /// A request to the leader of the meta group.
@@ -153,6 +153,8 @@ pub enum MetaRequest {
         /// Identifies the statement, for deduplication.
         request: (SessionId, u64),
     },
+    /// Lists the unique indexes whose fills have failed. Linearizable.
+    FailedIndexes,
 }
 
 /// A user's command to a fill.
@@ -277,4 +279,6 @@ pub enum MetaAnswer {
     Users(Users),
     /// To `Cluster`.
     Cluster(ClusterStatus),
+    /// To `FailedIndexes`.
+    FailedIndexes(Vec<FailedIndex>),
 }

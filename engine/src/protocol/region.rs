@@ -319,8 +319,10 @@ pub struct IndexStatus {
     pub region: RegionId,
     /// The index.
     pub index: IndexId,
-    /// Whether all rows are in it.
+    /// Whether all rows are in it. A unique index must have passed its check too.
     pub is_complete: bool,
+    /// The duplicate that the check of a unique index has found.
+    pub failure: Option<crate::error::Error>,
     /// Rows that its backfill has read.
     pub read: u64,
     /// How often another leader resumed the backfill.
@@ -340,7 +342,7 @@ pub struct IndexCheck {
     pub rows: u64,
     /// Rows without an entry.
     pub missing: u64,
-    /// Entries without a row.
+    /// Entries without a row, and those that the scan of the index has returned twice.
     pub extra: u64,
 }
 

@@ -80,6 +80,7 @@ impl Region {
             Command::Settle { limit } => return self.apply_settle(id, command, limit).await,
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
+            Command::CheckUnique(step) => return self.apply_check(id, command, step).await,
             Command::Output(OutputCommand::Gate(gate)) => return Ok(self.apply_gate(id, command, gate)),
             Command::Output(OutputCommand::Ship(ship)) => return self.apply_ship(id, command, ship).await,
         };
@@ -120,8 +121,8 @@ impl Region {
         })
     }
 
-    /// Accepts a write unless it is a duplicate or its conditions fail. The verdict depends only on the log, so it is
-    /// the same whichever rows a replica has flushed.
+    /// Accepts a write unless it is a retry, its conditions fail or it breaks a unique index. The verdict depends only on
+    /// the log, so it is the same whichever rows a replica has flushed.
     pub(super) async fn judge(&self, write: &WriteRequest) -> Result<Verdict> {
         let replica = self.spec.replica;
         if let Some(request) = write.request {
@@ -175,7 +176,14 @@ impl Region {
             Err(err) => return Err(self.until_repaired(err).await),
             Ok(entries) => entries,
         };
-        Ok(Verdict::Write { rows, ops, entries })
+        match self.duplicate_in(&entries).await {
+            Err(err) => Err(self.until_repaired(err).await),
+            Ok(Some((index, refusal))) => {
+                self.engine.events.emit(|| Event::DuplicateRefused { region: self.id, replica, index });
+                Ok(Verdict::Decided(Err(refusal)))
+            }
+            Ok(None) => Ok(Verdict::Write { rows, ops, entries }),
+        }
     }
 
     /// Positions of the rows whose newest version is not the expected one.

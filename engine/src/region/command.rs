@@ -10,6 +10,7 @@ use strum::{IntoStaticStr, VariantNames};
 use super::fill::progress::{LegState, LegStep};
 use super::index::Chunk;
 use super::legacy;
+use super::unique::CheckStep;
 use crate::error::Error;
 use crate::format;
 use crate::protocol::region::{Absorb, Gate, ViewChange, WriteAnswer, WriteRequest};
@@ -107,6 +108,8 @@ pub enum Command {
     },
     /// In a view's region: changes how its rows reach readers or a topic.
     Output(OutputCommand),
+    /// A step of the check that ends the fill of a unique index.
+    CheckUnique(CheckStep),
 }
 
 /// The commands about a region's output. They are a group because their entries start with one shared tag.

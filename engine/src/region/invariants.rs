@@ -127,6 +127,7 @@ impl State {
             (side.legs.keys().any(|leg| side.ended.contains(&leg.view)), "a detached view has a leg"),
             (ready.is_some_and(|filled| filled.broken > 0), "a ready view has broken groups"),
             (side.indexes.keys().any(|index| !version.indexes.contains_key(index)), "a dropped index has a backfill"),
+            (side.checks.keys().any(|index| !side.indexes.contains_key(index)), "a dropped index has a check"),
         ])
     }
 

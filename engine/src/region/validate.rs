@@ -77,7 +77,8 @@ impl Region {
                 version.newest(&keys, Sequence(u64::MAX)).await?;
             }
             if !schema.indexes().is_empty() {
-                self.entries(&rows, &keys, &vec![Op::Put; rows.num_rows()]).await?;
+                let entries = self.entries(&rows, &keys, &vec![Op::Put; rows.num_rows()]).await?;
+                self.duplicate_in(&entries).await?;
             }
             Ok(())
         };

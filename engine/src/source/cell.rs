@@ -114,8 +114,7 @@ fn unfit(value: &str, column: &Column) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sql::show_value;
-    use crate::types::ColumnId;
+    use crate::types::{ColumnId, show_value};
 
     #[test]
     fn numbers_keep_their_digits_and_dates_their_day() {

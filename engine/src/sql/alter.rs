@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use datafusion::sql::sqlparser::ast;
 
+use super::Unique;
 use super::create::{ColumnDef, check_width, default_of, set_option, short};
 use super::definition::shown_columns;
 use super::error::invalid;
@@ -69,6 +70,20 @@ pub enum Written {
         /// Its value; none: `UNSET`.
         value: Option<String>,
     },
+    /// `ADD [CONSTRAINT name] UNIQUE (..)`, or the UNIQUE of an added column
+    AddUnique {
+        /// The constraint.
+        unique: Unique,
+        /// It belongs to an `ADD COLUMN IF NOT EXISTS`, and is left out with that.
+        if_column_is_new: bool,
+    },
+    /// `DROP CONSTRAINT name`
+    DropConstraint {
+        /// The unique index.
+        name: String,
+        /// Whether it is fine that there is none.
+        if_exists: bool,
+    },
 }
 
 impl AlterTable {
@@ -78,11 +93,17 @@ impl AlterTable {
         self.check_growth(schema, evaluator)?;
         let mut schema = schema.clone();
         let mut alterations = Vec::new();
+        let mut is_column_new = false;
         for change in &self.changes {
             evaluator.budget().check_time().map_err(invalid)?;
             let is_there = |name: &str| schema.column(name).is_some();
             let is_done = match change {
-                Written::Add { column, if_not_exists, .. } => *if_not_exists && is_there(&column.name),
+                Written::Add { column, if_not_exists, .. } => {
+                    is_column_new = !is_there(&column.name);
+                    *if_not_exists && !is_column_new
+                }
+                Written::AddUnique { if_column_is_new, .. } => *if_column_is_new && !is_column_new,
+                Written::DropConstraint { name, if_exists } => *if_exists && !has_constraint(&schema, name),
                 Written::Drop { column, if_exists } => *if_exists && !is_there(column),
                 Written::SetOption { option, value } => {
                     let mut options = schema.options().clone();
@@ -157,8 +178,28 @@ impl AlterTable {
             Written::SetOption { option, value } => {
                 Alteration::SetOption { option: option.clone(), value: value.clone() }
             }
+            Written::AddUnique { unique, .. } => unique.alteration(table, schema),
+            Written::DropConstraint { name, .. } if has_constraint(schema, name) => {
+                Alteration::DropIndex { name: name.clone() }
+            }
+            Written::DropConstraint { name, .. } => {
+                let message = format!(
+                    "table {table} has no UNIQUE constraint {name:?}, and no other constraint can be dropped; remove the \
+                     statement"
+                );
+                return Err(Error::invalid(Invalid::UnknownIndex, message));
+            }
         })
     }
+
+    /// Whether it adds a UNIQUE constraint, and so waits for a fill.
+    pub fn adds_unique(&self) -> bool {
+        self.changes.iter().any(|change| matches!(change, Written::AddUnique { .. }))
+    }
+}
+
+fn has_constraint(schema: &Schema, name: &str) -> bool {
+    schema.index(name).is_some_and(|index| index.is_unique)
 }
 
 #[cfg(test)]

@@ -6,14 +6,13 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::compute::{CastOptions, can_cast_types, cast_with_options};
 use arrow::datatypes::{DataType, Decimal128Type, Int64Type, TimeUnit};
 use arrow::temporal_conversions::timestamp_s_to_datetime;
-use arrow::util::display::{ArrayFormatter, FormatOptions};
 use datafusion::error::DataFusionError;
 use datafusion::scalar::ScalarValue;
 
 use super::scalar::convert::{Excess, convert, differs};
 use super::scalar::decimal::PLACES;
 use crate::error::{Error, Invalid, Reason, Result};
-use crate::types::{Column, ColumnType, PLAIN_NUMERIC, Value};
+use crate::types::{Column, ColumnType, PLAIN_NUMERIC, Value, show};
 
 /// The cells of `array` as `column` of `table` stores them. NULLs stay NULL, whether the column allows them or not.
 pub fn to_column(array: &ArrayRef, column: &Column, table: &str) -> Result<ArrayRef> {
@@ -156,29 +155,6 @@ fn range(column_type: ColumnType) -> String {
         }
         other => other.to_string(),
     }
-}
-
-/// A cell as SQL writes it.
-pub(crate) fn show(array: &ArrayRef, row: usize) -> String {
-    let options = FormatOptions::default().with_null("NULL");
-    let text = match ArrayFormatter::try_new(array.as_ref(), &options) {
-        Ok(formatter) => formatter.value(row).to_string(),
-        Err(_) => return format!("a {}", array.data_type()),
-    };
-    let quoted = match array.data_type() {
-        DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View => !array.is_null(row),
-        other => other.is_temporal() && !array.is_null(row),
-    };
-    match array.data_type() {
-        DataType::Binary if !array.is_null(row) => format!("x'{text}'"),
-        _ if quoted => format!("'{}'", text.replace('\'', "''")),
-        _ => text,
-    }
-}
-
-/// `value` as SQL writes it in a column of `column_type`.
-pub(crate) fn show_value(value: &Value, column_type: ColumnType) -> String {
-    show(&Value::to_array(std::slice::from_ref(value), column_type), 0)
 }
 
 /// A column of `rows` times `scalar`.

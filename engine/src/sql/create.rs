@@ -7,8 +7,8 @@ use super::names::suggest_option;
 use super::parser::text_of_expression;
 use super::planner::Evaluator;
 use super::values::for_column;
-use super::{partition, source};
-use crate::catalog::{self, PartitionRule, columns};
+use super::{Unique, partition, source};
+use crate::catalog::{self, PartitionRule, check_unique_indexes, columns};
 use crate::error::{Error, Invalid, Result};
 use crate::types::{Column, ColumnDefault, ColumnId, ColumnType, Schema, SchemaError, Selector, TableOptions, Value};
 
@@ -28,6 +28,8 @@ pub struct CreateTable {
     pub primary_key: Vec<String>,
     /// Name of the TIME INDEX.
     pub time_index: Option<String>,
+    /// The UNIQUE constraints, of columns and of the table.
+    pub unique: Vec<Unique>,
     /// `PARTITION ON COLUMNS ..`
     pub partition: Option<Partition>,
     /// `WITH (name = value)`
@@ -83,6 +85,7 @@ impl CreateTable {
             columns: Vec::new(),
             primary_key: Vec::new(),
             time_index: None,
+            unique: Vec::new(),
             partition: None,
             options: Vec::new(),
             source: None,
@@ -112,8 +115,22 @@ impl CreateTable {
             None => schema,
         };
         let partition = self.partition(&schema, regions, evaluator)?;
+        let schema = self.with_constraints(schema, evaluator)?;
+        check_unique_indexes(table, &schema, &partition)?;
         let (name, if_not_exists) = (table.clone(), self.if_not_exists);
         Ok(catalog::CreateTable { name, schema, partition, replicas, if_not_exists, view: None })
+    }
+
+    /// `schema` with the indexes of the UNIQUE constraints. They belong to its first version, so they need no fill.
+    fn with_constraints(&self, mut schema: Schema, evaluator: &Evaluator) -> Result<Schema> {
+        for unique in &self.unique {
+            evaluator.budget().check_time().map_err(super::invalid)?;
+            if !unique.is_implied_by(&schema) {
+                schema = schema.altered(&[unique.alteration(&self.name, &schema)])?;
+                schema.version = 1;
+            }
+        }
+        Ok(schema)
     }
 
     fn column(&self, at: usize, written: &ColumnDef, evaluator: &Evaluator) -> Result<Column> {

@@ -3,11 +3,12 @@
 use datafusion::sql::sqlparser::keywords::{ALL_KEYWORDS, RESERVED_FOR_COLUMN_ALIAS, RESERVED_FOR_TABLE_ALIAS};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-use super::cast::show_value;
 use super::partition::show_with;
 use super::sink::CreateSink;
 use crate::catalog::{PartitionRule, TableDef, columns};
-use crate::types::{Column, ColumnDefault, ColumnType, Format, IndexDef, Reading, Schema, SourceDef, Value};
+use crate::types::{
+    Column, ColumnDefault, ColumnType, Format, IndexDef, Reading, Schema, SourceDef, Value, show_value,
+};
 
 /// Words beyond sqlparser's reserved ones that begin a constraint, an expression or a clause where a name may stand.
 const AMBIGUOUS: &str = "all and any array as between by case cast check collate column constraint convert create \
@@ -84,7 +85,8 @@ pub fn create_statement(table: &TableDef, replicas: Option<usize>) -> String {
 pub fn create_index_statements(table: &TableDef) -> Vec<String> {
     let statement = |index: &IndexDef| {
         let columns = name_list(table.schema.indexed_columns(index).map(|column| column.name.as_str()));
-        format!("CREATE INDEX {} ON {} ({columns})", quote_name(&index.name), quote_name(&table.name))
+        let unique = if index.is_unique { "UNIQUE " } else { "" };
+        format!("CREATE {unique}INDEX {} ON {} ({columns})", quote_name(&index.name), quote_name(&table.name))
     };
     table.schema.indexes().iter().map(statement).collect()
 }

@@ -35,6 +35,7 @@ mod source;
 pub(crate) mod text;
 pub(crate) mod tree;
 mod types;
+mod unique;
 mod values;
 mod view;
 pub(crate) mod visit;
@@ -51,7 +52,6 @@ use crate::types::{NodeId, SourceControl};
 pub use alter::{AlterTable, Written};
 pub use budget::Budget;
 pub(crate) use cast::result_to_column;
-pub(crate) use cast::{show, show_value};
 pub use cast::{to_column, to_value};
 pub use class::{Class, Effect};
 pub use compat::checked::{checked, checked_condition};
@@ -72,6 +72,7 @@ pub(crate) use scalar::convert::{Excess, convert};
 pub(crate) use scalar::decimal::{Rounding, divided};
 pub use setting::Setting;
 pub use sink::{CreateSink, SinkStatement, SinkVerb};
+pub use unique::Unique;
 pub use values::{Values, for_column, is_default};
 #[cfg(test)]
 pub(crate) use view::stages_under;
@@ -140,7 +141,7 @@ pub enum Statement {
     },
     /// CREATE, ALTER, DROP, PAUSE, RESUME, REFILL or WAIT FOR of a sink.
     Sink(SinkStatement),
-    /// `CREATE INDEX [IF NOT EXISTS] name ON table (columns)`
+    /// `CREATE [UNIQUE] INDEX [IF NOT EXISTS] name ON table (columns)`
     CreateIndex {
         /// Its name.
         name: String,
@@ -148,6 +149,8 @@ pub enum Statement {
         table: String,
         /// The columns in order, each once.
         columns: Vec<String>,
+        /// Whether no two rows may be equal in them.
+        is_unique: bool,
         /// Whether it is fine that there is such an index.
         if_not_exists: bool,
     },

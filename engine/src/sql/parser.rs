@@ -15,6 +15,7 @@ mod sink;
 mod source;
 mod table;
 mod tokens;
+mod unique;
 mod user;
 mod view;
 
@@ -348,13 +349,11 @@ fn create(parser: &mut Parser) -> Result<Statement> {
     if parser.parse_keywords(&[Keyword::OR, Keyword::REPLACE, Keyword::MATERIALIZED, Keyword::VIEW]) {
         return view::replace_view(parser);
     }
-    if parser.parse_keyword(Keyword::INDEX) {
-        return view::create_index(parser);
+    let is_unique = parser.parse_keywords(&[Keyword::UNIQUE, Keyword::INDEX]);
+    if is_unique || parser.parse_keyword(Keyword::INDEX) {
+        return view::create_index(parser, is_unique);
     }
     let instead = match parser.peek_token().token {
-        Token::Word(word) if word.keyword == Keyword::UNIQUE => {
-            "only the row key is unique, so remove UNIQUE; on a view, remove the statement"
-        }
         Token::Word(word) if word.keyword == Keyword::OR => "DROP the existing object, then CREATE it",
         _ => "use CREATE TABLE, CREATE MATERIALIZED VIEW or CREATE INDEX",
     };

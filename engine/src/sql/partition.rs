@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr};
 
-use super::cast::{repeat, show_value, to_column, to_value};
+use super::cast::{repeat, to_column, to_value};
 use super::names::suggest;
 use super::parser::fold;
 use super::planner::Evaluator;
@@ -18,7 +18,7 @@ use super::text::Number;
 use super::values::for_column;
 use crate::catalog::{CompareOp, PartitionExpr, PartitionRule};
 use crate::error::{Error, Invalid, Reason, Result};
-use crate::types::{Column, ColumnType, Schema, Value};
+use crate::types::{Column, ColumnType, Schema, Value, show_value};
 
 /// Comparisons that are made at most to find gaps and overlaps: about a second of work.
 const WORK: usize = 20_000_000;

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use super::column::{Column, ColumnDefault, ColumnType, IndexDef, Schema, SchemaError};
+use super::column::{Column, ColumnDefault, ColumnType, Schema, SchemaError};
+use super::index::IndexDef;
 use super::options::{MergeMode, OptionError};
 use super::source::{Selector, SourceControl};
 use super::value::Value;
@@ -92,12 +93,26 @@ pub enum Alteration {
         /// The column.
         column: String,
     },
+    /// A new unique index.
+    AddUniqueIndex {
+        /// Its name.
+        name: String,
+        /// The columns in which no two rows may be equal.
+        columns: Vec<String>,
+    },
 }
 
 impl Alteration {
+    /// The change of a `CREATE [UNIQUE] INDEX`.
+    pub fn add_index(name: &str, columns: &[String], is_unique: bool) -> Alteration {
+        let (name, columns) = (name.to_string(), columns.to_vec());
+        if is_unique { Alteration::AddUniqueIndex { name, columns } } else { Alteration::AddIndex { name, columns } }
+    }
+
     /// Whether it adds, drops or controls an index. A view takes no other change.
     pub(crate) fn is_of_index(&self) -> bool {
-        matches!(self, Alteration::AddIndex { .. } | Alteration::DropIndex { .. } | Alteration::ControlIndex { .. })
+        use Alteration::{AddIndex, AddUniqueIndex, ControlIndex, DropIndex};
+        matches!(self, AddIndex { .. } | AddUniqueIndex { .. } | DropIndex { .. } | ControlIndex { .. })
     }
 }
 
@@ -245,7 +260,8 @@ impl Schema {
                 self.change(at, |column| column.default.clone_from(default));
             }
             Alteration::SetOption { option, value } => self.set_option(option, value.as_deref())?,
-            Alteration::AddIndex { name, columns } => self.create_index(name, columns)?,
+            Alteration::AddIndex { name, columns } => self.create_index(name, columns, false)?,
+            Alteration::AddUniqueIndex { name, columns } => self.create_index(name, columns, true)?,
             Alteration::DropIndex { name } => {
                 let at = self.index_position(name)?;
                 self.indexes_mut().remove(at);
@@ -275,7 +291,7 @@ impl Schema {
         Ok(())
     }
 
-    fn create_index(&mut self, name: &str, columns: &[String]) -> Result<(), AlterError> {
+    fn create_index(&mut self, name: &str, columns: &[String], is_unique: bool) -> Result<(), AlterError> {
         if self.index(name).is_some() {
             return Err(AlterError::DuplicateIndex(name.to_string()));
         }
@@ -284,7 +300,7 @@ impl Schema {
         if ids.is_empty() || ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
             return Err(AlterError::IndexColumns(name.to_string()));
         }
-        self.add_index(name, ids);
+        self.add_index(name, ids, is_unique);
         Ok(())
     }
 

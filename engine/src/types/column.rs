@@ -12,7 +12,7 @@ use super::options::{OptionError, TableOptions};
 use super::settings::Settings;
 use super::sink::SinkDef;
 use super::source::{Reading, SourceControl, SourceDef};
-use super::{IndexId, Value};
+use super::{IndexDef, IndexId, Value};
 
 /// Names a column for its whole life: a column dropped and added again under the same name has another id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -257,21 +257,6 @@ impl From<Column> for StoredColumn {
     }
 }
 
-/// An index of a table or a view: its rows once more, in the order of some of their columns.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IndexDef {
-    /// Never reused within the table.
-    pub id: IndexId,
-    /// Unique among the indexes that exist.
-    pub name: String,
-    /// The columns that it is ordered by; then comes the row key.
-    pub columns: Vec<ColumnId>,
-    /// Whether its backfill is to wait.
-    pub is_paused: bool,
-    /// Rows a second that the backfill of each region may read; none: as fast as it goes.
-    pub rate_limit: Option<u64>,
-}
-
 /// The columns of a table, its row key (PRIMARY KEY columns, then the TIME INDEX, if any), its options and its indexes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schema {
@@ -449,10 +434,15 @@ impl Schema {
         index.columns.iter().filter_map(|id| self.columns.iter().find(|column| column.id == *id))
     }
 
-    pub(super) fn add_index(&mut self, name: &str, columns: Vec<ColumnId>) {
+    pub(super) fn add_index(&mut self, name: &str, columns: Vec<ColumnId>, is_unique: bool) {
         let (id, name) = (self.next_index, name.to_string());
         self.next_index = IndexId(id.0.saturating_add(1));
-        self.indexes.push(IndexDef { id, name, columns, is_paused: false, rate_limit: None });
+        self.indexes.push(IndexDef { id, name, columns, is_unique, is_paused: false, rate_limit: None });
+    }
+
+    /// Whether the table has had an index that it no longer has.
+    pub(crate) fn has_lost_an_index(&self) -> bool {
+        self.next_index.0 as usize > self.indexes.len() + 1
     }
 
     pub(super) fn indexes_mut(&mut self) -> &mut Vec<IndexDef> {

@@ -8,11 +8,13 @@ mod column;
 mod duration;
 mod fill;
 mod id;
+mod index;
 mod key;
 mod options;
 mod predicate;
 mod room;
 mod settings;
+mod show;
 mod sink;
 mod source;
 mod value;
@@ -22,9 +24,7 @@ pub(crate) use alter::AlterError;
 pub use alter::{Alteration, Place, widens};
 pub(crate) use batch::{ROW_BYTES, encode_bulk, try_encode_batch};
 pub use batch::{decode_batch, encode_batch, row_bytes, with_one_nan};
-pub use column::{
-    Column, ColumnDefault, ColumnId, ColumnType, IndexDef, PLAIN_NUMERIC, Schema, TimeUnit, index_column,
-};
+pub use column::{Column, ColumnDefault, ColumnId, ColumnType, PLAIN_NUMERIC, Schema, TimeUnit, index_column};
 pub(crate) use column::{INSTANT, ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FeederLeg, FillPosition, LegId};
@@ -32,12 +32,14 @@ pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,
     Timestamp, Vote,
 };
+pub use index::IndexDef;
 pub(crate) use key::{FlatKeys, decode_columns, key_encoder};
 pub use key::{Key, Position, ReadOrder, decode_key, encode_key, encode_keys};
 pub(crate) use options::OptionError;
 pub use options::{MergeMode, TableOptions};
 pub use predicate::{Condition, Predicate};
 pub(crate) use room::{Purpose, Room};
+pub(crate) use show::{show, show_value};
 pub(crate) use sink::{Attempt, FormerKeyTypes, Heritage, Lineage, Refill, StoredLineage, Tenure};
 pub use sink::{Gap, SinkDef};
 pub(crate) use source::JsonPath;

@@ -10,8 +10,7 @@ use super::entry::Item;
 use super::{Failure, mismatch};
 use crate::catalog::{TableDef, columns};
 use crate::error::{Error, Invalid, Result};
-use crate::sql::show_value;
-use crate::types::{ColumnType, FlatKeys, Key, Value, decode_columns, decode_key, encode_key};
+use crate::types::{ColumnType, FlatKeys, Key, Value, decode_columns, decode_key, encode_key, show_value};
 
 /// How the rows of a view's groups are keyed.
 #[derive(Debug)]

@@ -9,7 +9,8 @@ use datafusion::common::DFSchema;
 use super::expression::{Expression, pick};
 use super::{Errors, Failure};
 use crate::error::Result;
-use crate::sql::{LegPlan, invalid, show};
+use crate::sql::{LegPlan, invalid};
+use crate::types::show;
 
 /// The most characters of a cell in a message. Messages are stored.
 const CELL_CHARS: usize = 100;

@@ -9,6 +9,7 @@
 //! decoded with the engine's wire codec.
 
 mod batches;
+pub(crate) mod unique;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,7 @@ use engine::types::{
     decode_batch, encode_keys,
 };
 
+use self::unique::{Check, Duplicate};
 use super::log::{Content, Entry};
 
 /// A row's cells by column id, which an ALTER does not change. Rows are shared, because each scan returns all of them.
@@ -177,6 +179,12 @@ pub(crate) struct Backfilled {
     pub rows: u64,
     /// The backfill is complete.
     pub is_through: bool,
+    /// The region's sequence when it got the index. Each later write has added its own entries.
+    since: Sequence,
+    /// Of a unique index.
+    pub check: Option<Check>,
+    /// Of a unique index: the least duplicate when its check failed, or else when it was dropped.
+    pub duplicate: Option<Duplicate>,
 }
 
 /// The holder of a pin.
@@ -451,7 +459,8 @@ impl RegionModel {
         named.filter_map(|index| self.backfills.get(&index.id))
     }
 
-    /// Whether the region was created with the index. Only a view that takes the place of another one is.
+    /// Whether the region was created with the index. A table with a UNIQUE constraint is, and so is a view that takes the
+    /// place of another one.
     pub(crate) fn has_inherited(&self, index: IndexId) -> bool {
         let first = self.schemas.first().filter(|schema| schema.version == 1);
         first.is_some_and(|schema| schema.indexes().iter().any(|inherited| inherited.id == index))
@@ -494,6 +503,7 @@ impl RegionModel {
         if self.schemas.last().is_some_and(|newest| newest.version >= schema.version) {
             return;
         }
+        self.exchange_indexes(&schema);
         if let Some(newest) = self.schemas.last() {
             for row in self.versions.values_mut().flat_map(BTreeMap::values_mut).flatten() {
                 *row = carried(std::mem::take(row), newest, &schema);
@@ -527,10 +537,10 @@ impl RegionModel {
         if self.schemas.is_empty() {
             self.schemas.push(first.clone());
             // The region starts empty, so an inherited index has all its rows.
-            let inherited =
-                Vec::from_iter(first.indexes().iter().map(|index| index.id).filter(|id| self.has_inherited(*id)));
-            let through = Backfilled { is_through: true, ..Backfilled::default() };
-            self.backfills.extend(inherited.into_iter().map(|index| (index, through.clone())));
+            for index in Vec::from_iter(first.indexes().iter().filter(|index| self.has_inherited(index.id))) {
+                let check = index.is_unique.then_some(Check::Passed);
+                self.backfills.insert(index.id, Backfilled { is_through: true, check, ..Backfilled::default() });
+            }
         }
         for entry in std::mem::take(&mut self.waiting) {
             self.sequence = entry.sequence;
@@ -559,6 +569,7 @@ impl RegionModel {
             }
             Command::View { .. } | Command::Fence { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
             Command::Output(_) => {}
+            Command::CheckUnique(step) => self.follow_check(step, &decode_outcome(outcome)),
 
             // A refused command changes nothing.
             _ if decode_outcome(outcome).is_err() => {}
@@ -568,8 +579,8 @@ impl RegionModel {
             Command::Backfill(chunk) => {
                 let at = self.backfills.entry(chunk.index).or_default();
                 if !at.is_through && at.cursor == chunk.from {
-                    let rows = at.rows + chunk.sequences.len() as u64;
-                    *at = Backfilled { is_through: chunk.to.is_none(), cursor: chunk.to.clone(), rows };
+                    at.rows += chunk.sequences.len() as u64;
+                    (at.is_through, at.cursor) = (chunk.to.is_none(), chunk.to.clone());
                 }
             }
 

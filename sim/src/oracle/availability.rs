@@ -229,7 +229,8 @@ impl Oracle for Availability {
             Event::ReplicaOpened { .. } => self.chunk_rows.clear(),
             Event::BacklogSettled { region, .. }
             | Event::DeliveryStored { region, .. }
-            | Event::IndexBackfilled { region, .. } => self.advance(region),
+            | Event::IndexBackfilled { region, .. }
+            | Event::UniqueChecked { region, .. } => self.advance(region),
             _ => {}
         }
         let Some(entry) = context.model.log.new_entry(event) else { return Ok(()) };

@@ -11,6 +11,7 @@ use engine::types::{ColumnType, FeederLeg, FillPosition, Key, Position, RegionId
 use crate::facts::Model;
 use crate::facts::fills::EPOCH_ATTEMPTS;
 use crate::facts::rows::Row;
+use crate::facts::rows::unique::Duplicate;
 use crate::text::{counted, printable_line};
 
 /// A diff lists this many differing rows and counts the others.
@@ -49,6 +50,22 @@ pub(crate) fn key_text(schema: Option<&Schema>, key: &Key) -> String {
 /// The values of a row, in the order of its columns.
 pub(crate) fn row_text(schema: Option<&Schema>, row: &Row) -> String {
     format!("({})", list(cells(schema, row)))
+}
+
+/// `these rows have (email) = ('a'):`, and the visible cells of the first two.
+pub(crate) fn duplicate_lines(Duplicate { schema, index, value, rows }: &Duplicate) -> Vec<String> {
+    let names = list(schema.indexed_columns(index).map(|column| printable_line(&column.name)));
+    let value =
+        list(schema.indexed_columns(index).zip(value).map(|(column, cell)| value_text(cell, column.column_type)));
+    let row = |row: &Row| {
+        let cells = schema.visible_columns().map(|column| {
+            format!("{} = {}", printable_line(&column.name), value_text(&row[&column.id], column.column_type))
+        });
+        format!("  {}", list(cells))
+    };
+    let more = (rows.len() > 2).then(|| format!("  .. and {} more", rows.len() - 2));
+    let head = format!("these rows have ({names}) = ({value}):");
+    [head].into_iter().chain(rows.iter().take(2).map(row)).chain(more).collect()
 }
 
 fn cells(schema: Option<&Schema>, row: &Row) -> Vec<String> {

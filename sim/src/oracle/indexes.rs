@@ -6,13 +6,18 @@
 //! * A complete index has exactly one entry for each row, with the row's sequence. In a view, only the rows that SELECT
 //!   shows count.
 //! * A lookup of a stored value, or of NULL, returns the model's rows.
+//! * A scan of an index returns no entry twice.
+//! * A [`unique`] index refuses the right writes, and its fill fails on the right rows.
 //! * SHOW JOBS never overstates the progress of a backfill.
 //!
 //! Does not check: the entries of a filling index, which no request returns, or which index a query uses (golden
 //! scripts do).
 
+mod unique;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::catalog::RegionDef;
 use engine::event::Event;
 use engine::meta::MetaState;
 use engine::protocol::region::IndexCheck;
@@ -20,6 +25,7 @@ use engine::types::{
     ColumnId, IndexDef, Key, NodeId, RegionId, ReplicaId, Schema, Sequence, TableId, Value, decode_key, encode_key,
 };
 
+use self::unique::Uniqueness;
 use super::checks::{Checks, HELD};
 use super::evidence::{first_difference, key_text, list, pairs, rows_diff, schema_of, value_text};
 use super::{Context, Job, Notice, Oracle, Scanned, Violation, excuse, fail, is_shown, violation};
@@ -43,6 +49,7 @@ pub(crate) struct IndexOracle {
     pub(crate) wrong_item: Option<Item>,
     /// The tables with a region that a recovery has set back. A job that has ended stays ready.
     rewound: BTreeSet<TableId>,
+    unique: Uniqueness,
 }
 
 impl Oracle for IndexOracle {
@@ -65,14 +72,22 @@ impl Oracle for IndexOracle {
             let stray = stray.iter().map(|entry| format!("+ stray entry:   {}", entry_text(schema, index, entry)));
             self.wrong.insert((*replica, index.name.clone()), missing.chain(stray).collect());
         }
-        Ok(())
+        let entry = context.model.log.new_entry(event);
+        entry.map_or(Ok(()), |entry| self.unique.check_entry(context.model, entry, &mut self.checks))
     }
 
-    fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
-        if let Notice::EntriesLost(rewind) = notice {
-            self.rewound.insert(rewind.region.table());
+    fn on_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        match notice {
+            Notice::EntriesLost(rewind) => {
+                self.rewound.insert(rewind.region.table());
+                self.unique.rewind(rewind);
+                Ok(())
+            }
+            Notice::MetaApplied(.., meta) => {
+                self.unique.check_catalog(context.model, meta, &self.rewound, &mut self.checks)
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 
     fn evaluations(&self) -> u64 {
@@ -173,7 +188,12 @@ impl IndexOracle {
 
         let regions = || table.regions.iter().filter_map(|region| model.region(region.id));
         let rows: u64 = regions().filter_map(|region| region.backfills(name).map(|one| one.rows).max()).sum();
-        let through = regions().filter(|region| region.backfills(name).any(|one| one.is_through)).count();
+        // A region without entries has only the indexes that it was created with.
+        let is_through = |def: &&RegionDef| match model.region(def.id) {
+            Some(region) => region.backfills(name).any(|one| one.is_through),
+            None => table.schema.version == 1,
+        };
+        let through = table.regions.iter().filter(is_through).count();
         let is_ready = job.state == "ready";
         let is_early = is_ready && through < table.regions.len();
         let excused = excuse::rewound_index(&self.rewound, table.id);
@@ -265,7 +285,14 @@ mod tests {
     #[test]
     fn an_entry_is_shown_as_its_indexed_values_and_its_key() {
         let columns = vec![ColumnId(2)];
-        let index = IndexDef { id: IndexId(1), name: "i".into(), columns, is_paused: false, rate_limit: None };
+        let index = IndexDef {
+            id: IndexId(1),
+            name: "i".into(),
+            columns,
+            is_unique: false,
+            is_paused: false,
+            rate_limit: None,
+        };
         let text = |key: Key| entry_text(&table().schema, &index, &(key, Sequence(12)));
         let key = encode_key(&[Value::Null, Value::Int(7)], &[ColumnType::Int64; 2]);
         assert_eq!(text(key), "n = NULL, key (7), written at s12");

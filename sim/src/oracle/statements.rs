@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use engine::Error;
+use engine::error::Invalid;
 use engine::event::Event;
 use engine::frontend::Output;
 use engine::meta::{self, Answer, MetaState, Outcome, StatementId};
@@ -363,6 +364,12 @@ impl Statements {
             Ok(Output::Done) => Told::Done,
             Ok(Output::Rows { .. }) => Told::Nothing,
             Err(err) if UNCERTAIN.contains(&err.code()) => Told::Nothing,
+            // Meta has applied the ALTER, and then undone it. The oracle `indexes` checks that.
+            Err(Error::Invalid { code: Invalid::UniqueViolation, .. })
+                if facts(&record.text).is_some_and(|facts| facts.adds_unique) =>
+            {
+                Told::Nothing
+            }
             Err(err) => Told::NotApplied(err.to_string()),
         };
         if let (Told::Done, false, Reader::Client(_)) = (&record.told, record.is_named, &record.reader) {

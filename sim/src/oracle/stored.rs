@@ -33,11 +33,14 @@ pub(super) struct History {
     metadata: BTreeMap<(RegionId, LogId, u64), (ReplicaId, Checksums)>,
     /// The entries of meta, by index.
     meta: BTreeMap<u64, Arc<Entry>>,
+    /// The entries that a recovery has lost. A replica that it has given up may still store one.
+    lost: BTreeMap<(RegionId, LogId), Expected>,
 }
 
 /// A region after one entry. Entries share the parts that they do not change.
 #[derive(Clone, Debug, Default)]
 struct Expected {
+    term: u64,
     sequence: Sequence,
     digest: u64,
     /// None while the model does not know the table.
@@ -62,7 +65,7 @@ impl History {
         let entries = self.regions.entry(*region).or_default();
         let last = entries.last_key_value().map(|(_, last)| last.clone()).unwrap_or_default();
 
-        let mut next = Expected { sequence: *sequence, digest: *digest, ..last };
+        let mut next = Expected { term: id.term, sequence: *sequence, digest: *digest, ..last };
         if let Some(schema) = model.region(*region).and_then(|region| region.newest())
             && next.definition.as_ref().is_none_or(|known| known.schema.version != schema.version)
         {
@@ -80,7 +83,8 @@ impl History {
         if region == RegionId::META {
             self.meta.split_off(&first);
         }
-        self.regions.entry(region).or_default().split_off(&first);
+        let lost = self.regions.entry(region).or_default().split_off(&first);
+        self.lost.extend(lost.into_iter().map(|(index, was)| ((region, LogId { term: was.term, index }), was)));
         self.metadata.retain(|(of, entry, _), _| *of != region || entry.index < first);
     }
 
@@ -100,7 +104,8 @@ impl History {
         definition: &Bytes,
         side: &Bytes,
     ) -> Result<(), String> {
-        let Some(expected) = self.regions.get(&region).and_then(|all| all.get(&flushed.index)) else { return Ok(()) };
+        let kept = || self.regions.get(&region)?.get(&flushed.index);
+        let Some(expected) = self.lost.get(&(region, flushed)).or_else(kept) else { return Ok(()) };
         let table: TableDef = postcard::from_bytes(definition).map_err(|err| format!("the definition: {err}"))?;
         if let Some(Definition { schema, view }) = expected.definition.as_deref() {
             let query = |view: &Option<Box<ViewDef>>| {

@@ -46,6 +46,7 @@ pub(super) fn is_progress(event: &Event) -> bool {
         Event::BatchAcknowledged { .. }
             | Event::ViewWritten { .. }
             | Event::IndexBackfilled { .. }
+            | Event::UniqueChecked { .. }
             | Event::CompactionFinished { .. }
             | Event::SnapshotInstalled { .. }
             | Event::ReplicaOpened { .. }

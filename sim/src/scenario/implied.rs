@@ -1,6 +1,6 @@
 //! What follows from a rule with `fill`: a wait for the end of that fill, and a snapshot of the view's rows. Pure.
 //!
-//! A fill gets neither if its last wait expects `view_failed`, or if a later step or a rule may drop or cancel it. Any
+//! A fill gets neither if its last wait expects `view_failed` or `unique_violation`, or if a later step or a rule may drop or cancel it. Any
 //! `DROP .. CASCADE` counts, even that of an unrelated table.
 
 use engine::error::Invalid;
@@ -81,6 +81,11 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     for step in all_steps(&scenario.steps) {
         let sql = match &step.action {
             Action::Sql(step) if step.error.is_none() => &step.sql,
+            // The failed index is gone.
+            Action::Sql(step) if step.error.as_deref() == Some(Invalid::UniqueViolation.code()) => {
+                exists &= !parse_on_storage(&step.sql).is_some_and(|statement| awaits(&statement, name));
+                continue;
+            }
             Action::Wait(Wait { until: Until::Ready(ready), .. }) if ready == name => {
                 is_awaited = true;
                 continue;
@@ -93,7 +98,7 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
                 is_sink = kind(sql) == Some(Kind::CreateSink);
             }
             Some(Statement::CreateIndex { name: index, table: of, .. }) if index == name => {
-                (exists, table, is_awaited) = (true, Some(of), false);
+                (exists, table, is_awaited) = (true, Some(of), kind(sql) == Some(Kind::AlterTable));
             }
             Some(Statement::RefillView { name: view } | Statement::RepartitionView { name: view, .. })
                 if view == name =>

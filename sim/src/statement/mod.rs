@@ -47,6 +47,8 @@ pub(crate) struct Facts {
     /// The table, view, index, pin or column that it adds.
     pub creates: Option<String>,
     pub sets_ttl: bool,
+    /// Whether it creates a unique index or constraint.
+    pub adds_unique: bool,
     pub clauses: Clauses,
 }
 
@@ -127,6 +129,12 @@ impl Facts {
             writes: None,
             creates: None,
             sets_ttl: false,
+            adds_unique: match statement {
+                Statement::CreateIndex { is_unique, .. } => *is_unique,
+                Statement::CreateTable(table) => !table.unique.is_empty(),
+                Statement::AlterTable(alter) => alter.adds_unique(),
+                _ => false,
+            },
             clauses: Clauses::default(),
         };
         let _ = statement.visit(&mut facts.clauses);

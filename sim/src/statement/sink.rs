@@ -1,6 +1,7 @@
-//! The statements of sinks. A view stores a sink's rows, so the analyses of fills follow that view.
+//! The statements of sinks. A view stores a sink's rows, so the analyses of fills follow that view. In the same
+//! way, they take an `ADD CONSTRAINT` for the index that it creates.
 
-use engine::sql::{Setting, SinkStatement, SinkVerb, Statement, WaitFor, quote_name};
+use engine::sql::{Setting, SinkStatement, SinkVerb, Statement, WaitFor, Written, quote_name};
 
 use super::{Kind, kind};
 
@@ -20,6 +21,10 @@ pub(crate) fn on_storage(statement: Statement) -> Option<Statement> {
     let SinkStatement { name, verb, .. } = match statement {
         Statement::Sink(statement) => statement,
         Statement::Set(Setting::ViewReads(_)) => return None,
+        Statement::AlterTable(ref alter) if let [Written::AddUnique { unique, .. }] = &alter.changes[..] => {
+            let (name, table, columns) = (unique.index_name(&alter.name), alter.name.clone(), unique.columns.clone());
+            return Some(Statement::CreateIndex { name, table, columns, is_unique: true, if_not_exists: false });
+        }
         other => return Some(other),
     };
     match verb {

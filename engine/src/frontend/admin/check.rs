@@ -49,8 +49,8 @@ use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::RegionRequest;
 use crate::protocol::cut::Goal;
 use crate::protocol::meta::ViewPhase;
-use crate::sql::{Statement, Tables, invalid, parse, show_value};
-use crate::types::{Column, ColumnType, LegId, RegionId, Schema, Sequence, TableId, Value};
+use crate::sql::{Statement, Tables, invalid, parse};
+use crate::types::{Column, ColumnType, LegId, RegionId, Schema, Sequence, TableId, Value, show_value};
 
 /// The first lease of a hold. Each renewal doubles it, so a hold outlasts a short check only briefly.
 const FIRST_LEASE_MS: u32 = 100;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt64Array};
 use arrow::datatypes::SchemaRef;
 
-use crate::catalog::{IndexState, TableDef, successors};
+use crate::catalog::{FailedIndex, IndexState, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::route::{all_answered, mismatch};
@@ -16,6 +16,7 @@ use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::meta::MetaRequest;
 use crate::protocol::region::{IndexCheck, IndexStatus};
 use crate::protocol::{RegionRequest, Response};
+use crate::sql::{WaitFor, quote_name};
 use crate::task::{join_all, try_join_all};
 use crate::types::{Alteration, IndexDef, Schema};
 
@@ -25,6 +26,7 @@ impl Session {
         name: &str,
         table: &str,
         columns: &[String],
+        is_unique: bool,
         if_not_exists: bool,
         deadline: Deadline,
     ) -> Result<Output> {
@@ -33,8 +35,7 @@ impl Session {
         if table.schema.index(name).is_some() && if_not_exists {
             return Ok(Output::Done);
         }
-        let add = Alteration::AddIndex { name: name.to_string(), columns: columns.to_vec() };
-        self.apply_alterations(&table, vec![add], deadline).await
+        self.apply_alterations(&table, vec![Alteration::add_index(name, columns, is_unique)], deadline).await
     }
 
     pub(in crate::frontend) async fn drop_index(
@@ -52,7 +53,8 @@ impl Session {
         self.apply_alterations(&table, vec![Alteration::DropIndex { name: name.to_string() }], deadline).await
     }
 
-    /// Applies the changes that `changes` computes from the table's current definition, if there are any.
+    /// Applies the changes that `changes` computes from the table's current definition, if there are any. Waits for the
+    /// fills of the constraints among them.
     pub(in crate::frontend) async fn alter(
         &self,
         table: &str,
@@ -66,7 +68,44 @@ impl Session {
         if alterations.is_empty() {
             return Ok(Output::Done);
         }
-        self.apply_alterations(&table, alterations, deadline).await
+        self.apply_alterations(&table, alterations.clone(), deadline).await?;
+        Box::pin(self.wait_for_constraints(&table, &alterations, deadline)).await.map(|()| Output::Done)
+    }
+
+    /// Waits for the unique indexes that `alterations` have added to the table `was`. The ALTER has taken effect, so an
+    /// error promises that nothing was changed only if its one change is undone.
+    async fn wait_for_constraints(&self, was: &TableDef, alterations: &[Alteration], deadline: Deadline) -> Result<()> {
+        let schema = was.schema.altered(alterations)?;
+        let is_new = |index: &&IndexDef| was.schema.indexes().iter().all(|old| old.id != index.id);
+        for IndexDef { id, name, .. } in schema.indexes().iter().filter(is_new) {
+            let what = WaitFor::Index { name: name.clone(), table: was.name.clone() };
+            let waited = async {
+                self.wait_for(&what, None, deadline).await?;
+                // Another client may have given the name to another index.
+                let table = self.frontend().routes().table_now(&was.name, deadline).await?;
+                Ok(table.id == was.id && table.is_index_ready(*id))
+            };
+            let message = match waited.await {
+                Ok(true) => continue,
+                Err(err @ Error::Invalid { code: Invalid::UniqueViolation, .. }) => {
+                    let has_more = alterations.len() > 1;
+                    return Err(if has_more {
+                        Error::Partial { written: Vec::new(), cause: Box::new(err) }
+                    } else {
+                        err
+                    });
+                }
+                Ok(false) | Err(Error::Invalid { .. }) => {
+                    format!("unique index {name} was added, and dropped meanwhile")
+                }
+                Err(err) => {
+                    let wait = format!("WAIT FOR INDEX {} ON {}", quote_name(name), quote_name(&was.name));
+                    format!("unique index {name} was added, and {wait} tells whether it holds: {err}")
+                }
+            };
+            return Err(Error::Unknown { message });
+        }
+        Ok(())
     }
 
     async fn apply_alterations(
@@ -108,18 +147,32 @@ impl Session {
 }
 
 impl Frontend {
-    /// Whether queries may use the index.
+    /// Whether queries may use the index. Fails with its duplicate once no region has a failed index any more. Until
+    /// then, `failure` gets that error.
     pub(in crate::frontend) async fn is_index_ready(
         &self,
-        name: &str,
-        table: &str,
+        (name, table): (&str, &str),
+        failure: &mut Option<Error>,
         deadline: Deadline,
     ) -> Result<bool> {
-        match self.routes().table_now(table, deadline).await {
+        let table = match self.routes().table_now(table, deadline).await {
             // A REFILL has dropped the view, and has not published the new one yet.
-            Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => Ok(false),
-            table => table.and_then(|table| Ok(table.is_index_ready(known(&table, name)?.id))),
+            Err(Error::Invalid { code: Invalid::ViewNotReady, .. }) => return Ok(false),
+            table => table?,
+        };
+        if table.schema.index(name).is_none() {
+            let failed = self.routes().failed_indexes(std::slice::from_ref(&*table), deadline).await?;
+            match failed.into_iter().find(|index| index.name == name) {
+                Some(FailedIndex { undoing: None, error, .. }) => return Err(error),
+                Some(FailedIndex { error, .. }) => {
+                    *failure = Some(error);
+                    return Ok(false);
+                }
+                None => {}
+            }
         }
+        *failure = None;
+        Ok(table.is_index_ready(known(&table, name)?.id))
     }
 
     /// One row for each region: its rows, and the index's missing and stray entries.
@@ -172,6 +225,10 @@ impl Frontend {
                 let status: Vec<&IndexStatus> = known.iter().filter(|one| one.index == index.id).collect();
                 jobs.push(job(table, index, *state, &status, error.clone()));
             }
+        }
+        for failed in self.routes().failed_indexes(&tables, deadline).await? {
+            let table = tables.iter().find(|table| table.id == failed.table);
+            jobs.extend(table.map(|table| failed_job(table, failed)));
         }
         Ok(jobs)
     }
@@ -240,6 +297,30 @@ fn job(table: &TableDef, index: &IndexDef, state: IndexState, status: &[&IndexSt
         rate_limit: index.rate_limit,
         last_error: error,
         started_at: state.started_at,
+    }
+}
+
+/// The row of an index whose fill has failed. The regions no longer know its progress.
+fn failed_job(table: &TableDef, failed: FailedIndex) -> Job {
+    Job {
+        id: failed.job,
+        kind: "index",
+        object: format!("{} on {}", failed.name, table.name),
+        tables: vec![table.id],
+        state: "failed".to_string(),
+        phase: failed.undoing.map(|_| "undoing".to_string()),
+        round: None,
+        regions_done: 0,
+        regions_total: table.regions.len() as u64,
+        rows_done: None,
+        rows_estimate: None,
+        percent: None,
+        lag: None,
+        leader_changes: None,
+        retries: None,
+        rate_limit: None,
+        last_error: Some(failed.error.to_string()),
+        started_at: failed.started_at,
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{Routes, mismatch};
-use crate::catalog::{RegionDef, successors};
+use crate::catalog::{FailedIndex, RegionDef, TableDef, successors};
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
 use crate::metrics::Sample;
@@ -73,6 +73,20 @@ impl Routes {
         }
         self.cache().near.remove(&region.id);
         self.region(region, &RegionRequest::Scan { scan }.to(region.id), deadline).await.result
+    }
+
+    /// The unique indexes of these tables whose fills have failed.
+    pub(crate) async fn failed_indexes(&self, tables: &[TableDef], deadline: Deadline) -> Result<Vec<FailedIndex>> {
+        if !tables.iter().any(|table| table.view.is_none() && table.schema.has_lost_an_index()) {
+            return Ok(Vec::new());
+        }
+        match self.meta(MetaRequest::FailedIndexes, deadline).await.result? {
+            MetaAnswer::FailedIndexes(mut failed) => {
+                failed.retain(|index| tables.iter().any(|table| table.id == index.table));
+                Ok(failed)
+            }
+            other => Err(mismatch(&other)),
+        }
     }
 
     /// The procedures that have not ended.

@@ -73,12 +73,16 @@ impl Session {
         // The reason is fetched while there is still time for that.
         let last_stretch = Duration::from_millis(self.frontend().options().rpc_timeout_ms.saturating_mul(3));
         let (mut reason, mut has_answer): (Option<String>, bool) = (None, false);
+        // The duplicate of an index that some region has not dropped yet.
+        let mut failure: Option<Error> = None;
         loop {
             let (is_ready, name) = match what {
                 WaitFor::Cluster => return self.frontend().wait_for_cluster(deadline).await,
                 WaitFor::Source(name) => return self.frontend().wait_for_source(name, deadline).await,
                 WaitFor::View(name) => (self.frontend().is_view_readable(name, deadline).await, name),
-                WaitFor::Index { name, table } => (self.frontend().is_index_ready(name, table, deadline).await, table),
+                WaitFor::Index { name, table } => {
+                    (self.frontend().is_index_ready((name, table), &mut failure, deadline).await, table)
+                }
             };
             match is_ready {
                 Ok(true) => return Ok(Output::Done),
@@ -95,6 +99,9 @@ impl Session {
             }
         }
 
+        if let Some(failure) = failure {
+            return Err(failure);
+        }
         let goal = match what {
             WaitFor::Source(_) | WaitFor::Cluster => unreachable!("these have their own loops"),
             WaitFor::View(name) => format!("materialized view {name} to be filled"),

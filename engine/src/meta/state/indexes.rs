@@ -66,11 +66,11 @@ impl MetaState {
         self.start_alter(&table, of, &[Alteration::ControlIndex { name, is_paused, rate_limit }], request)
     }
 
-    /// Records the inherited indexes of a view that was just published.
-    pub(super) fn record_inherited_indexes(&mut self, view: &TableDef) {
-        for index in view.schema.indexes() {
+    /// Records the indexes that a view or a table has when it is published.
+    pub(super) fn record_inherited_indexes(&mut self, table: &TableDef) {
+        for index in table.schema.indexes() {
             let state = IndexState { job: self.next_procedure(), is_ready: true, started_at: self.clock };
-            self.tables.get_mut(&view.id).expect("it was published").indexes.insert(index.id, state);
+            self.tables.get_mut(&table.id).expect("it was published").indexes.insert(index.id, state);
         }
     }
 

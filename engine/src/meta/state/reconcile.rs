@@ -288,6 +288,7 @@ impl MetaState {
             let count = def.replicas.len().min(self.active_nodes().count());
             self.shape.replicas.entry(table.id).or_insert(count as u32);
             self.fail_views_of(&table);
+            self.watch_unique_indexes_again(table.id);
         }
         if found.fate == Fate::Lost {
             self.create_in_background(table.id, members.keys().copied());

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::*;
-use crate::sql::{Planner, Statement, parse, show_value};
-use crate::types::{TableId, Timestamp};
+use crate::sql::{Planner, Statement, parse};
+use crate::types::{TableId, Timestamp, show_value};
 
 /// The row as SQL writes it, or the cause.
 fn decoded(columns: &str, key: Option<&str>, value: Option<&[u8]>) -> String {

@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::foreign::NO_SEQUENCES;
 use super::schema::remove_public;
-use super::{expected, fold, is_word, source, syntax, unsupported, written_table};
+use super::{expected, fold, is_word, source, syntax, unique, unsupported, written_table};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::Statement;
 use crate::sql::alter::{AlterTable, Written};
@@ -84,9 +84,14 @@ pub(super) fn layout(parser: &mut Parser) -> Result<Layout> {
     Ok(Layout { partition, options })
 }
 
-/// A column, `PRIMARY KEY (..)` or `TIME INDEX (..)`.
+/// A column, `PRIMARY KEY (..)`, `TIME INDEX (..)` or `UNIQUE (..)`.
 fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
-    skip_constraint_name(parser)?;
+    let constraint = constraint_name(parser)?;
+    if unique::follows(parser) {
+        parser.next_token();
+        table.unique.push(unique::constraint(parser, constraint, None)?);
+        return Ok(());
+    }
     if parser.parse_keywords(&[Keyword::PRIMARY, Keyword::KEY]) {
         let names = names(parser)?;
         return primary_key(table, names);
@@ -107,7 +112,11 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
     let (column_type, is_plain) = declared_type(parser)?;
     let mut column = ColumnDef { name, column_type, is_plain, nullable: None, default: None };
     loop {
-        skip_constraint_name(parser)?;
+        let constraint = constraint_name(parser)?;
+        if parser.parse_keyword(Keyword::UNIQUE) {
+            table.unique.push(unique::constraint(parser, constraint, Some(&column.name))?);
+            continue;
+        }
         if parser.peek_keyword(Keyword::AS) {
             return Err(computed(&column.name));
         }
@@ -142,7 +151,7 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
             Some(other) => {
                 let instead = match other {
                     ColumnOption::Generated { .. } | ColumnOption::Identity(_) => NO_SEQUENCES,
-                    _ => "remove it; columns have NOT NULL, NULL, DEFAULT, PRIMARY KEY, TIME INDEX",
+                    _ => "remove it; columns have NOT NULL, NULL, DEFAULT, PRIMARY KEY, TIME INDEX, UNIQUE",
                 };
                 return Err(unsupported(format!("{other} of column {:?}", column.name), instead));
             }
@@ -152,12 +161,12 @@ fn element(parser: &mut Parser, table: &mut CreateTable) -> Result<()> {
     Ok(())
 }
 
-/// Skips `CONSTRAINT name`. No statement refers to a constraint, so its name is not kept.
-fn skip_constraint_name(parser: &mut Parser) -> Result<()> {
+/// `[CONSTRAINT name]`. Only that of a UNIQUE is kept.
+fn constraint_name(parser: &mut Parser) -> Result<Option<String>> {
     if parser.parse_keyword(Keyword::CONSTRAINT) && !parser.peek_keyword(Keyword::PRIMARY) {
-        parser.parse_identifier().map_err(syntax)?;
+        return Ok(Some(fold(&parser.parse_identifier().map_err(syntax)?)));
     }
-    Ok(())
+    Ok(None)
 }
 
 /// Refuses a constraint or an index among the columns. A column may have such a name, and then a type follows.
@@ -165,11 +174,11 @@ fn refuse_constraint(parser: &Parser) -> Result<()> {
     let [first, second] = parser.peek_tokens_with_location();
     let is_any = |token, words: &[&str]| words.iter().any(|word| is_word(token, word));
     let is_constraint = match second.token {
-        Token::LParen => is_any(&first, &["UNIQUE", "CHECK", "EXCLUDE", "INDEX", "KEY"]),
-        _ => is_any(&first, &["FOREIGN", "UNIQUE", "EXCLUDE"]) && is_any(&second, &["KEY", "NULLS", "USING"]),
+        Token::LParen => is_any(&first, &["CHECK", "EXCLUDE", "INDEX", "KEY"]),
+        _ => is_any(&first, &["FOREIGN", "EXCLUDE"]) && is_any(&second, &["KEY", "USING"]),
     };
     if is_constraint {
-        let instead = "remove it, because the only constraints are PRIMARY KEY, TIME INDEX and NOT NULL";
+        let instead = "remove it, because the only constraints are PRIMARY KEY, TIME INDEX, UNIQUE and NOT NULL";
         return Err(unsupported(first.to_string().to_uppercase().replace("FOREIGN", "FOREIGN KEY"), instead));
     }
     Ok(())
@@ -212,11 +221,11 @@ fn time_index_follows(parser: &Parser) -> bool {
 }
 
 fn unknown_column_option(found: &TokenWithSpan, table: &CreateTable) -> Error {
-    const KNOWN: [&str; 5] = ["NOT NULL", "NULL", "DEFAULT", "PRIMARY KEY", "TIME INDEX"];
+    const KNOWN: [&str; 6] = ["NOT NULL", "NULL", "DEFAULT", "PRIMARY KEY", "TIME INDEX", "UNIQUE"];
     match (&found.token, table.columns.last()) {
         (Token::Word(word), Some(column)) => {
             let written = word.value.to_uppercase();
-            let nearest = nearest(&written, ["NOT", "NULL", "DEFAULT", "PRIMARY", "TIME"])
+            let nearest = nearest(&written, ["NOT", "NULL", "DEFAULT", "PRIMARY", "TIME", "UNIQUE"])
                 .and_then(|near| KNOWN.iter().find(|known| known.starts_with(near)));
             let hint = match nearest {
                 Some(known) => format!("; did you mean {known}?"),
@@ -283,6 +292,7 @@ pub(super) fn alterations(parser: &mut Parser) -> Result<Vec<Written>> {
     loop {
         match parser.parse_one_of_keywords(&[Keyword::SET, Keyword::UNSET]) {
             Some(verb) => set_options(parser, verb == Keyword::SET, &mut changes)?,
+            None if parser.parse_keyword(Keyword::ADD) => addition(parser, &mut changes)?,
             None => changes.push(alteration(parser)?),
         }
         if !parser.consume_token(&Token::Comma) {
@@ -308,32 +318,46 @@ fn set_options(parser: &mut Parser, to_set: bool, changes: &mut Vec<Written>) ->
 
 const ALTERATIONS: &str = "ADD, DROP, RENAME, ALTER, MODIFY, SET or UNSET";
 
+/// A column or a UNIQUE constraint, behind ADD.
+fn addition(parser: &mut Parser, changes: &mut Vec<Written>) -> Result<()> {
+    let _ = parser.parse_keyword(Keyword::COLUMN);
+    let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
+    let mut holder = CreateTable::named("");
+    element(parser, &mut holder)?;
+    if !holder.primary_key.is_empty() || holder.time_index.is_some() {
+        let instead = "the row key never changes, so move it into CREATE TABLE";
+        return Err(unsupported("ADD of a PRIMARY KEY or TIME INDEX", instead));
+    }
+
+    let if_column_is_new = !holder.columns.is_empty();
+    if let Some(column) = holder.columns.pop() {
+        let place = match (parser.parse_keyword(Keyword::FIRST), parser.parse_keyword(Keyword::AFTER)) {
+            (true, _) => Place::First,
+            (_, true) => Place::After(fold(&parser.parse_identifier().map_err(syntax)?)),
+            _ => Place::Last,
+        };
+        changes.push(Written::Add { column, if_not_exists, place });
+    } else if if_not_exists {
+        return Err(unsupported("IF NOT EXISTS of a constraint", "write CREATE UNIQUE INDEX IF NOT EXISTS"));
+    }
+    changes.extend(holder.unique.into_iter().map(|unique| Written::AddUnique { unique, if_column_is_new }));
+    Ok(())
+}
+
 fn alteration(parser: &mut Parser) -> Result<Written> {
+    if parser.parse_keywords(&[Keyword::DROP, Keyword::CONSTRAINT]) {
+        let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
+        let name = fold(&parser.parse_identifier().map_err(syntax)?);
+        // Nothing can depend on a constraint.
+        let _ = parser.parse_one_of_keywords(&[Keyword::CASCADE, Keyword::RESTRICT]);
+        return Ok(Written::DropConstraint { name, if_exists });
+    }
     let verb = parser.next_token();
     let Token::Word(word) = &verb.token else { return Err(expected(ALTERATIONS, &verb)) };
-    let _ = matches!(word.keyword, Keyword::ADD | Keyword::DROP | Keyword::RENAME | Keyword::ALTER | Keyword::MODIFY)
+    let _ = matches!(word.keyword, Keyword::DROP | Keyword::RENAME | Keyword::ALTER | Keyword::MODIFY)
         && parser.parse_keyword(Keyword::COLUMN);
     let column = |parser: &mut Parser| parser.parse_identifier().map(|name| fold(&name)).map_err(syntax);
     Ok(match word.keyword {
-        Keyword::ADD => {
-            let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
-            let mut holder = CreateTable::named("");
-            element(parser, &mut holder)?;
-            let Some(added) =
-                holder.columns.pop().filter(|_| holder.primary_key.is_empty() && holder.time_index.is_none())
-            else {
-                return Err(unsupported(
-                    "ADD of a PRIMARY KEY or TIME INDEX",
-                    "the row key never changes, so move it into CREATE TABLE",
-                ));
-            };
-            let place = match (parser.parse_keyword(Keyword::FIRST), parser.parse_keyword(Keyword::AFTER)) {
-                (true, _) => Place::First,
-                (_, true) => Place::After(column(parser)?),
-                _ => Place::Last,
-            };
-            Written::Add { column: added, if_not_exists, place }
-        }
         Keyword::DROP => {
             let if_exists = parser.parse_keywords(&[Keyword::IF, Keyword::EXISTS]);
             Written::Drop { column: column(parser)?, if_exists }

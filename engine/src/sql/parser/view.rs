@@ -95,8 +95,8 @@ pub(super) fn view_name(parser: &mut Parser) -> Result<String> {
     written_table(&parser.parse_object_name(false).map_err(syntax)?)
 }
 
-/// Behind CREATE INDEX: `[IF NOT EXISTS] name ON table [USING btree] (a, b)`.
-pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
+/// Behind CREATE [UNIQUE] INDEX: `[IF NOT EXISTS] name ON table [USING btree] (a, b)`.
+pub(super) fn create_index(parser: &mut Parser, is_unique: bool) -> Result<Statement> {
     refuse_concurrently(parser, "CREATE")?;
     let if_not_exists = parser.parse_keywords(&[Keyword::IF, Keyword::NOT, Keyword::EXISTS]);
     let (name, table) = index(parser)?;
@@ -121,6 +121,11 @@ pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
         }
     }
     parser.expect_token(&Token::RParen).map_err(syntax)?;
+    super::unique::nulls(parser)?;
+    if is_unique && parser.peek_keyword(Keyword::WHERE) {
+        let instead = "index a column that is NULL in the other rows, because a NULL equals nothing";
+        return Err(unsupported("CREATE UNIQUE INDEX .. WHERE", instead));
+    }
     if let Token::Word(word) = parser.peek_token().token {
         let message = format!("CREATE INDEX .. {}", word.value.to_uppercase());
         return Err(unsupported(
@@ -128,7 +133,7 @@ pub(super) fn create_index(parser: &mut Parser) -> Result<Statement> {
             "remove that clause: an index covers all rows and takes only a list of columns",
         ));
     }
-    Ok(Statement::CreateIndex { name, table, columns, if_not_exists })
+    Ok(Statement::CreateIndex { name, table, columns, is_unique, if_not_exists })
 }
 
 /// A bare column: whatever else may stand in the parentheses of an index is refused in its own words.

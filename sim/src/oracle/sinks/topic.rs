@@ -11,6 +11,7 @@ use super::feeder::Expected;
 use super::sink::{Key, Row, Sink};
 use super::{Arrival, NAME, Stamp};
 use crate::oracle::{Violation, fail};
+use crate::outcome::account::Skip;
 
 #[derive(Default)]
 pub(super) struct Topic {
@@ -312,7 +313,10 @@ impl Slot {
         // A sink that began with an empty topic also removes what a dropped sink's late batch leaves there.
         let is_dropped = |one: &Sender| one.line < sink.line && !sink.neighbours.contains(&one.line);
         let is_inherited = !sink.def.reuses_topic && self.senders.keys().flatten().any(is_dropped);
-        if !self.is_sent_by(sink.line) && !is_swept && !is_free && !is_inherited {
+        if !self.is_sent_by(sink.line) && !is_swept && !is_free {
+            if is_inherited {
+                return sink.checks.conclude(NAME, Ok(Some(Skip::Unattributed)));
+            }
             let deleted = format!("sink {} deletes the key {}", sink.table.name, String::from_utf8_lossy(bytes));
             return sink.checks.report(NAME, fail(NAME, "a sink deletes a key that it has not sent", [deleted]));
         }

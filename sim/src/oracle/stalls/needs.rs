@@ -109,7 +109,7 @@ impl Stalls {
                 needs.parts.extend([Part::Reader(region.table(), region), Part::Writes(region.table())]);
                 let schema = scene.model.region(region).and_then(|rows| Some((rows, rows.newest()?)));
                 if let Some((rows, schema)) = schema {
-                    let mut open = schema.indexes().iter().filter(|index| !rows.has_indexed(index.id, None)).peekable();
+                    let mut open = schema.indexes().iter().filter(|index| !rows.has_ended_fill(index.id)).peekable();
                     needs.wait_if(open.peek().is_some() && open.all(|index| index.is_paused), Cause::Pause);
                 }
                 needs.allowance += self.page_time(region.table());

@@ -166,6 +166,8 @@ fn class_of(sql: &str) -> Class {
         },
         Kind::Flush | Kind::WaitForFill => Class::Wait { needs_topics: false },
         Kind::WaitForSource | Kind::WaitForSink => Class::Wait { needs_topics: true },
+        // It also waits for a fill. That and its procedure have their own bounds.
+        Kind::AlterTable if facts.adds_unique => Class::Unbounded,
         // These also wait for a broker.
         Kind::CreateSink | Kind::DropSink | Kind::AlterSource => Class::Unbounded,
         kind if kind.is_definition() || matches!(kind, Kind::Truncate | Kind::ControlJob) => {

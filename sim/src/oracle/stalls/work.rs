@@ -20,6 +20,8 @@ use engine::types::{IndexId, LegId, RegionId, Sequence, TableId};
 
 use super::upkeep::Upkeep;
 use crate::facts::log::Entry;
+use crate::facts::rows::RegionModel;
+use crate::facts::rows::unique::Check;
 use crate::facts::{Input, Model};
 use crate::oracle::fills::legs_of;
 use crate::oracle::sinks::Sinks;
@@ -178,7 +180,13 @@ impl Tracker {
                 }
                 return Some(Work::Backlog(region));
             }
-            Event::IndexBackfilled { region, .. } if is_news(region) => return Some(Work::Indexes(region)),
+            Event::IndexBackfilled { region, .. }
+            | Event::UniqueChecked { region, .. }
+            | Event::DuplicateFound { region, .. }
+                if is_news(region) =>
+            {
+                return Some(Work::Indexes(region));
+            }
             _ => {}
         }
         None
@@ -225,11 +233,12 @@ fn add_work_of_indexes(scene: Scene<'_>, table: &TableDef, owed: &mut Vec<Work>)
         let is_open = |region: &RegionId| {
             scene.model.region(*region).is_some_and(|rows| {
                 let has_index = rows.newest().is_some_and(|schema| schema.indexes().iter().any(|one| one.id == *index));
-                has_index && !rows.has_indexed(*index, None)
+                has_index && !rows.has_ended_fill(*index)
             })
         };
         let open = Vec::from_iter(table.regions.iter().map(|def| def.id).filter(is_open));
-        if open.is_empty() {
+        let has_failed = |rows: &RegionModel| rows.check_of(*index) == Some(Check::Failed);
+        if open.is_empty() || table.regions.iter().filter_map(|def| scene.model.region(def.id)).any(has_failed) {
             owed.push(Work::Ready(table.id, Some(*index)));
         }
         owed.extend(open.into_iter().map(Work::Indexes));

@@ -11,6 +11,7 @@ use engine::types::{NodeId, RegionId};
 use super::Explainer;
 use crate::facts::fills::Hold;
 use crate::facts::nodes::Cause;
+use crate::facts::rows::unique::Check;
 use crate::outcome::report::Stall;
 use crate::record::logbook::{Entry, Focus, Statement, What, mentions};
 use crate::text::{counted, in_seconds};
@@ -105,6 +106,9 @@ impl Explainer<'_> {
                 let lagging = table.regions.iter().find_map(|region| {
                     let backfill = self.model.region(region.id)?.backfills(&index.name).last().cloned();
                     let backfill = backfill.unwrap_or_default();
+                    if backfill.is_through && backfill.check == Some(Check::Open) {
+                        return Some(format!("{} is still looking for duplicates", region.id));
+                    }
                     (!backfill.is_through)
                         .then(|| format!("{} has indexed {}", region.id, counted(backfill.rows, "row")))
                 });

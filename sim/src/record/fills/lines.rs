@@ -145,7 +145,11 @@ impl<'a> Writer<'a> {
     fn may_be_cut_short(&self) -> bool {
         let has_statement = self.record.plan.rules.iter().any(Rule::is_a_client);
         let is_gone = matches!(self.ending, Ending::Dropped | Ending::Failed | Ending::Unfinished);
-        is_gone && (has_statement || !self.fixed.is_awaited)
+        match (self.ending, self.record.id.subject) {
+            // A region fails only after its last row, and that ends the fills of the others.
+            (Ending::Failed, Subject::Index(_)) => self.record.sources().count() > 1,
+            _ => is_gone && (has_statement || !self.fixed.is_awaited),
+        }
     }
 
     fn rows(&self) -> Option<String> {

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use engine::error::Invalid;
 use engine::sql::{Statement, WaitFor};
 
 use crate::plan::Plan;
@@ -312,7 +313,9 @@ fn follow<'a>(plan: &Plan, steps: &'a [Step], read: Read, items: &mut Vec<Item<'
 }
 
 pub(super) fn may_fail(step: &crate::scenario::Statement) -> bool {
-    step.unknown == Unknown::Ignore || step.answers().iter().any(|one| one.error.is_some())
+    // This one error is as certain as a success: a write has no effect, and a fill has ended.
+    let is_certain = step.error.as_deref() == Some(Invalid::UniqueViolation.code());
+    step.unknown == Unknown::Ignore || !is_certain && step.answers().iter().any(|one| one.error.is_some())
 }
 
 fn of_rule<'a>(plan: &Plan, rule: &'a Rule, read: Read) -> Vec<Item<'a>> {

@@ -16,6 +16,7 @@ use crate::facts::Model;
 use crate::facts::fills::course::{Batch, Course, Round};
 use crate::facts::fills::resumes::Resume;
 use crate::facts::fills::{Fill, FillId, Object, Subject};
+use crate::oracle::evidence::duplicate_lines;
 use crate::oracle::rows_routed_to;
 use crate::outcome::account::{Account, Demand, Kind, Need, Skip};
 use crate::outcome::injected::{self, InjectedFault};
@@ -154,7 +155,11 @@ impl Snapshot {
             let end = ending.text(matches!(last.subject, Subject::View(_)));
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
-                self.lines.extend([format!("{title}: {end}"), String::new()]);
+                self.lines.push(format!("{title}: {end}"));
+                if ending == Ending::Failed && has_rows {
+                    self.lines.extend(duplicate(model, journal, *object).iter().map(|line| format!("  {line}")));
+                }
+                self.lines.push(String::new());
             }
         }
 
@@ -163,6 +168,17 @@ impl Snapshot {
         }
         self.lines.extend(unplaced::lines(plan, model.lacks_history));
     }
+}
+
+/// The rows on which the fill of a unique index has failed. The seed decides which of several regions reports first, so
+/// this takes the first region that had a duplicate.
+fn duplicate(model: &Model, journal: &Journal, (table, index): Object) -> Vec<String> {
+    let Some((table, index)) = model.table(table).zip(index) else { return Vec::new() };
+    if journal.written.values().flatten().any(|name| *name == table.name) {
+        return vec!["the seed decides the duplicate, because a workload writes the table".to_string()];
+    }
+    let found = table.regions.iter().find_map(|def| model.region(def.id)?.backfill(index)?.duplicate.as_ref());
+    found.map(duplicate_lines).unwrap_or_default()
 }
 
 fn resumed(name: &str, fill: &Fill, plan: &Plan, resume: Resume) -> Resumed {
@@ -267,7 +283,8 @@ impl Ending {
             (Ending::Unchecked, _) => "ready, and not compared because it is paused or its source still changes",
             (Ending::InError, _) => "ready, and unreadable until its data is corrected",
             (Ending::Unfinished, _) => "not ready",
-            (Ending::Failed, _) => "failed",
+            (Ending::Failed, true) => "failed",
+            (Ending::Failed, false) => "failed, and undone",
             (Ending::Dropped, _) => "dropped",
             (Ending::Overtaken, _) => "replaced before it was ready",
             (Ending::Replaced, _) => "served until the switch to its successor",

@@ -277,6 +277,8 @@ fn is_echo(model: &Model, event: &Event) -> bool {
         | Event::BacklogSettled { region, replica, .. }
         | Event::ViewErrors { region, replica, .. }
         | Event::IndexBackfilled { region, replica, .. }
+        | Event::UniqueChecked { region, replica, .. }
+        | Event::DuplicateFound { region, replica, .. }
         | Event::IndexComplete { region, replica, .. } => {
             let is_first = model.log.fresh(*region).is_some_and(|entry| entry.replica == *replica);
             !is_first && model.log.last(*region).is_some()

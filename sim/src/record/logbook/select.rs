@@ -165,6 +165,8 @@ fn reach(focus: &Focus, moment: Duration, entry: &Entry) -> Reach {
         | Event::ReplicaCreated { .. }
         | Event::ProcedureStep { .. }
         | Event::IndexBackfilled { .. }
+        | Event::UniqueChecked { .. }
+        | Event::DuplicateRefused { .. }
         | Event::WriteStalled { .. }
         | Event::WriteResumed { .. }
         | Event::WritesSlowed { .. }

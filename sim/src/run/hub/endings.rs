@@ -13,6 +13,7 @@ use super::State;
 use super::oracles::Oracles;
 use crate::facts::Model;
 use crate::facts::fills::{Object, Subject};
+use crate::facts::rows::unique::Check;
 use crate::oracle::sinks::Sinks;
 use crate::oracle::{FillOracle, IndexOracle, ViewOracle};
 use crate::outcome::injected::InjectedFault;
@@ -80,7 +81,10 @@ impl Endings<'_> {
             return if self.model.table(table).is_none_or(has_it) { Ending::Replaced } else { Ending::Dropped };
         }
         let Some(table) = self.meta.tables().find(|known| known.id == table) else { return Ending::Dropped };
-        let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else { return Ending::Dropped };
+        let Some(index) = table.schema.indexes().iter().find(|index| index.id == id) else {
+            let mut checks = table.regions.iter().filter_map(|def| self.model.region(def.id)?.check_of(id));
+            return if checks.any(|check| check == Check::Failed) { Ending::Failed } else { Ending::Dropped };
+        };
         match self.indexes.was_right(table.id, &index.name) {
             _ if !table.indexes.get(&id).is_some_and(|state| state.is_ready) => Ending::Unfinished,
             Some(true) => Ending::Right,

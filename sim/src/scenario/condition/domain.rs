@@ -48,7 +48,8 @@ impl TableRole {
             | "BatchAcknowledged" | "WritesSlowed" => TableRole::Feeder,
             "BatchAbsorbed" | "BatchRefused" | "BatchRepeated" | "BatchDeferred" | "BacklogSettled" | "CutRetried"
             | "ViewWritten" | "ViewReady" | "ViewFailed" | "ViewErrors" | "ViewGated" => TableRole::View,
-            "IndexBackfilled" | "IndexComplete" | "IndexUsed" | "IndexDiffers" => TableRole::Indexed,
+            "IndexBackfilled" | "IndexComplete" | "IndexUsed" | "IndexDiffers" | "UniqueChecked" | "DuplicateFound"
+            | "DuplicateRefused" => TableRole::Indexed,
             "SourceResumed" | "SourceRetried" | "SourceStopped" | "DeliveryStored" | "DeliveryRefused" => {
                 TableRole::Source
             }

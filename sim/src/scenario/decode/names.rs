@@ -65,6 +65,10 @@ impl Decoder<'_> {
                 self.names.add_role(TableRole::Feeder, table);
                 self.names.add_role(TableRole::Indexed, table);
             }
+            Statement::CreateTable(table) if !table.unique.is_empty() => {
+                self.names.add_role(TableRole::Indexed, &table.name)
+            }
+            Statement::AlterTable(alter) if alter.adds_unique() => self.names.add_role(TableRole::Indexed, &alter.name),
             Statement::CreateTable(table) if table.source.is_some() => {
                 self.names.add_role(TableRole::Source, &table.name)
             }

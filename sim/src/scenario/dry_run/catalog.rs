@@ -123,6 +123,8 @@ impl<'a> Catalog<'a> {
     pub(super) fn apply(&mut self, statement: &Statement, effect: &Effect) {
         self.has_shrunk |=
             !matches!(statement, Statement::CreateTable(_) | Statement::CreateView(_) | Statement::CreateIndex { .. });
+        // A duplicate drops its index.
+        self.indexes_are_unknown |= matches!(statement, Statement::CreateIndex { is_unique: true, .. });
         match effect {
             Effect::Defines(table) => {
                 self.created = self.created.max(table.id.0);
@@ -186,8 +188,8 @@ impl<'a> Catalog<'a> {
             Statement::AlterTable(alter) => {
                 self.alter(self.writable(&alter.name)?, |schema| alter.resolve(schema, &self.evaluator()))?
             }
-            Statement::CreateIndex { name, table, columns, if_not_exists } => {
-                let add = Alteration::AddIndex { name: name.clone(), columns: columns.clone() };
+            Statement::CreateIndex { name, table, columns, is_unique, if_not_exists } => {
+                let add = Alteration::add_index(name, columns, *is_unique);
                 let is_done =
                     |schema: &Schema| (*if_not_exists || self.indexes_are_unknown) && schema.index(name).is_some();
                 self.alter(self.indexable(table)?, |schema| Ok(if is_done(schema) { Vec::new() } else { vec![add] }))?
@@ -321,7 +323,7 @@ impl<'a> Catalog<'a> {
         alterations: impl FnOnce(&Schema) -> Result<Vec<Alteration>>,
     ) -> Result<Option<Effect>> {
         let Some(table) = table else { return Ok(None) };
-        match alterations(&table.schema).and_then(|alterations| Ok(table.schema.altered(&alterations)?)) {
+        match alterations(&table.schema).and_then(|alterations| table.altered(&alterations)) {
             Ok(schema) => Ok(Some(Effect::Defines(Arc::new(TableDef { schema, ..TableDef::clone(table) })))),
             Err(Error::Invalid { code, .. }) if self.indexes_are_unknown && code != Invalid::UnknownColumn => Ok(None),
             Err(err) => Err(err),

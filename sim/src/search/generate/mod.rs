@@ -18,7 +18,7 @@
 //! | `old_routes` | reuses a name while a client is cut off with its old owner |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
-//! | `view_indexes`, `sinks`, `cuts` | add an index on a view, a sink or consistent reads to a finished walk |
+//! | `view_indexes`, `unique`, `sinks`, `cuts` | add an index on a view, a unique index, a sink or consistent reads to a finished walk |
 //! | `scripts` | holds a fill around the fault or the writes of a rule |
 //! | `novelties` | uses at once what an action has made |
 //! | `ages` | a table whose rows come and go through tens of flushes |
@@ -38,6 +38,7 @@
 //! * About one in twenty crosses a size threshold at its full value, and one in 3,500 reaches the largest, 32 MiB.
 //! * About one in forty ages a table through 20 flushes or more.
 //! * A fifth of the walks that end with a view then index it.
+//! * An eighth of the walks end with a unique index, and with writes that collide in it.
 //! * Any 600 consecutive seeds include every drill.
 //!
 //! # What is not generated
@@ -114,6 +115,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod topics;
+mod unique;
 mod values;
 mod view_episodes;
 mod view_indexes;

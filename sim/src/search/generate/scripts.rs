@@ -22,7 +22,7 @@ impl Walk {
         let candidates = (0..self.scenario.rules.len()).filter(|at| can_hold(&self.scenario.rules[*at].rule));
         let Some(at) = dice.any(candidates).filter(|_| dice.percent(50)) else { return };
         let rule = self.scenario.rules[at].rule.clone();
-        let own = match rule.lone_fault().expect("a walk has no other script") {
+        let own = match rule.lone_fault().expect("it can be held") {
             Fault::Sql(_) => self.writes_of(&rule, &dice),
             fault => Some(vec![Action::Fault(fault.clone())]),
         };
@@ -62,10 +62,12 @@ impl Walk {
     }
 }
 
-/// Whether a batch may follow the rule's place.
+/// Whether the rule is no script yet, and a batch may follow its place.
 fn can_hold(rule: &Rule) -> bool {
     let Trigger::Fill(place) = &rule.on else { return false };
-    rule.after.is_none() && matches!(place.progress, Progress::Percent { percent: ..100, .. } | Progress::Rows { .. })
+    rule.after.is_none()
+        && rule.lone_fault().is_some()
+        && matches!(place.progress, Progress::Percent { percent: ..100, .. } | Progress::Rows { .. })
 }
 
 /// A sleep, or a look at the stopped fill.
@@ -76,7 +78,11 @@ fn pause(dice: &Dice) -> Action {
     }
 }
 
-/// A statement that runs beside any step of the walk.
 fn admin(sql: String) -> Action {
-    Action::Sql(Statement::new(sql).within(NODE_WITHIN_MS).or(REPLICA_FAILED).or(RACED))
+    Action::Sql(beside_any_step(Statement::new(sql)))
+}
+
+/// The statement may run beside any step of the walk.
+pub(super) fn beside_any_step(statement: Statement) -> Statement {
+    statement.within(NODE_WITHIN_MS).or(REPLICA_FAILED).or(RACED)
 }

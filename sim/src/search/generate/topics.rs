@@ -109,6 +109,10 @@ pub(super) const LIVE_VIEW: Topic = Topic {
 pub(super) const FLUSH_VIEWS: Topic = Topic { messages: &["legs", "legs", "absorb"], ..LIVE_VIEW };
 pub(super) const INDEX_FILL: Topic =
     Topic { events: &["IndexBackfilled", "IndexComplete"], messages: &["alter", "indexes", "append"], ..VIEW_FILL };
+pub(super) const UNIQUE_FILL: Topic = Topic {
+    events: &["IndexComplete", "UniqueChecked", "DuplicateFound", "DuplicateRefused", "ProcedureStep"],
+    ..INDEX_FILL
+};
 pub(super) const JOB: Topic =
     Topic { events: &["ProcedureStep", "FillResumed"], messages: &["meta", "view"], ..LOGGED };
 pub(super) const CHECK: Topic = Topic { messages: &["check_index", "positions", "legs", "view", "scan"], ..READ };

@@ -17,6 +17,7 @@
 //!
 //! A scenario with a workload gets only the index and the view. A scenario gets no company if it:
 //!
+//! * has a unique index, which could refuse the added writes;
 //! * alters or drops a table, recovers a region, damages a disk or lacks disk space;
 //! * has more than 5,000 rows, or small limits on sessions;
 //! * has only fills that read sources.
@@ -169,7 +170,12 @@ fn admits_company(plan: &Plan) -> bool {
     let has_ample_sessions =
         options.session_window.min(options.session_requests).min(options.meta_results) >= AMPLE_SESSIONS;
     // A recovery names the regions that the scenario knows.
-    let is_obstacle = |kind| matches!(kind, Kind::AlterTable | Kind::DropTable | Kind::AdminRecover);
+    let is_obstacle = |sql: &str| {
+        kind(sql).is_some_and(|kind| match kind {
+            Kind::CreateTable | Kind::CreateIndex => facts(sql).is_some_and(|facts| facts.adds_unique),
+            kind => matches!(kind, Kind::AlterTable | Kind::DropTable | Kind::AdminRecover),
+        })
+    };
     plan.takes_faults() && has_ample_sessions && !plan.lacks_room() && !sends(plan, is_obstacle)
 }
 
@@ -221,14 +227,16 @@ fn has_kind(steps: &[Step], is_meant: fn(Kind) -> bool) -> bool {
 }
 
 /// Whether a step or a rule sends such a statement.
-fn sends(plan: &Plan, is_meant: fn(Kind) -> bool) -> bool {
-    let mut of_rules = plan.rules.iter().flat_map(Rule::statements);
-    has_kind(&plan.steps, is_meant) || of_rules.any(|sql| kind(&sql).is_some_and(is_meant))
+fn sends(plan: &Plan, is_meant: fn(&str) -> bool) -> bool {
+    let is_such = |step: &Step| matches!(&step.action, Action::Sql(one) if is_meant(&one.sql));
+    all_steps(&plan.steps).into_iter().any(is_such)
+        || plan.rules.iter().flat_map(Rule::statements).any(|sql| is_meant(&sql))
 }
 
 /// None: the table keeps its merge mode.
 fn draw_mode(plan: &Plan, draws: &Draws) -> Option<MergeMode> {
-    let needs_keys = |kind| matches!(kind, Kind::Update | Kind::Delete | Kind::CreateIndex | Kind::CreateSink);
+    let needs_keys =
+        |sql: &str| matches!(kind(sql), Some(Kind::Update | Kind::Delete | Kind::CreateIndex | Kind::CreateSink));
     match draws.range("merge mode", 0..8) {
         0..3 => Some(MergeMode::LastNonNull),
         3 if !sends(plan, needs_keys) => Some(MergeMode::Append),
