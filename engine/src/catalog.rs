@@ -5,6 +5,7 @@
 mod change;
 mod findings;
 mod plan_version;
+mod split;
 mod stack;
 mod unique;
 mod view;
@@ -18,6 +19,7 @@ pub(crate) use self::change::{SinkChange, SinkStep, StoredChange, StoredSinkChan
 pub use self::findings::Findings;
 pub(crate) use self::findings::{Fate, FoundRegion, Traces};
 pub use self::plan_version::PlanVersion;
+pub use self::split::SplitJob;
 pub use self::stack::successors;
 pub(crate) use self::stack::{Stack, StackPlace, Stage, stage_name};
 pub use self::unique::FailedIndex;

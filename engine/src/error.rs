@@ -142,6 +142,7 @@ pub enum Invalid {
     DuplicateUser,
     SourceStopped,
     UniqueViolation,
+    SplitFailed,
 }
 
 /// Kinds of [`Error::Io`], as far as a caller could tell them apart.
@@ -206,6 +207,7 @@ impl Error {
     /// | `has_dependants` | a view reads the table or the column, or an index uses the column; drop that first, or use DROP .. CASCADE |
     /// | `view_not_ready` | the view is still being filled; WAIT FOR it |
     /// | `view_failed` | the view cannot be kept up to date; the message says why. Correct the data of a view that heals; REFILL or DROP any other |
+    /// | `split_failed` | the split of a table was cancelled or aborted, and the table has its former regions; the message names the cause |
     /// | `source_stopped` | an error has stopped the source; the message names the partition, the offset and the cause |
     /// | `duplicate_column` | a column is defined or given twice |
     /// | `duplicate_file` | a file of that name was already ingested with different rows |
@@ -260,6 +262,7 @@ impl Error {
         "has_dependants",
         "view_not_ready",
         "view_failed",
+        "split_failed",
         "source_stopped",
         "duplicate_column",
         "duplicate_file",
@@ -389,6 +392,7 @@ impl Invalid {
             Invalid::HasDependants => "has_dependants",
             Invalid::ViewNotReady => "view_not_ready",
             Invalid::ViewFailed => "view_failed",
+            Invalid::SplitFailed => "split_failed",
             Invalid::SourceStopped => "source_stopped",
             Invalid::DuplicateTable => "duplicate_table",
             Invalid::UnknownIndex => "unknown_index",

@@ -58,7 +58,7 @@ pub(crate) struct Traces {
     pub controlled: BTreeMap<TableId, ProcedureId>,
     /// The views that have failed in a region, or were detached from a feeder.
     pub stopped: BTreeSet<TableId>,
-    /// The views with a region that is closed for a switch.
+    /// The views with a region that is closed for a switch, and the tables with a region that copies for a split.
     pub closed: BTreeSet<TableId>,
     /// The replicas that cannot be opened any more.
     pub lost: BTreeSet<ReplicaId>,
@@ -78,7 +78,9 @@ impl Findings {
     /// Whether a table that the catalog has lost is worth keeping. An interrupted CREATE or DROP leaves only some empty
     /// regions.
     pub(crate) fn can_adopt(&self, table: &TableDef) -> bool {
-        let of_table = self.regions.iter().filter(|(id, found)| id.table() == table.id && found.fate != Fate::Lost);
+        // The siblings of an unfinished split do not count.
+        let is_own = |id: &RegionId| id.table() == table.id && u64::from(id.number()) < table.partition.regions();
+        let of_table = self.regions.iter().filter(|(id, found)| is_own(id) && found.fate != Fate::Lost);
         let is_complete = of_table.clone().count() as u64 == table.partition.regions();
         table.view.is_none() && (is_complete || of_table.clone().any(|(_, found)| found.may_have_rows))
     }
@@ -88,7 +90,12 @@ impl Traces {
     /// Keeps `table`, unless a newer schema is known.
     pub(crate) fn note_table(&mut self, table: &TableDef) {
         if self.tables.get(&table.id).is_none_or(|known| known.schema.version < table.schema.version) {
-            self.tables.insert(table.id, TableDef { regions: Vec::new(), indexes: BTreeMap::new(), ..table.clone() });
+            let mut table = TableDef { regions: Vec::new(), indexes: BTreeMap::new(), ..table.clone() };
+            // A region keeps the rule that it was created with.
+            if let Some(regions) = table.schema.split_regions() {
+                table.partition = table.partition.hashed_into(regions);
+            }
+            self.tables.insert(table.id, table);
         }
     }
 

@@ -996,6 +996,15 @@ events! {
         /// The replica.
         replica: ReplicaId,
     }
+    /// A replica applied a step of a split.
+    SplitStep {
+        /// The region.
+        region: RegionId,
+        /// The replica.
+        replica: ReplicaId,
+        /// In a parent: `copy`, `seal`, `unseal`, `shed` or `abort`. In a sibling: `adopt`, `inherit` or `open`.
+        step: String,
+    }
     /// A replica applied a step of the check that ends the fill of a unique index.
     UniqueChecked {
         /// The region.

@@ -145,18 +145,28 @@ impl<'a> FillExecutor<'a> {
     /// Takes the leg over from all earlier attempts, and learns where they stopped. A new leg starts in the same way.
     async fn resume(&self) -> Result<Attempt<'a>, End> {
         // Take the epoch. The answer has the leg's logged round.
-        let leg = self.log(LegStep::TakeEpoch).await?;
+        let mut leg = self.log(LegStep::TakeEpoch).await?;
 
         // Stop if the leg has failed or is stale, or if this release cannot run its plan.
         if let Some(reason) = &leg.failed {
-            self.context.report_failure(&leg.view, reason).await?;
+            // Meta polls the copy of a split.
+            if !leg.is_copy() {
+                self.context.report_failure(&leg.view, reason).await?;
+            }
             self.until_detached().await;
             return Err(End::Over);
         }
         self.refuse_if_stale(&leg)?;
-        let program = Program::shared(&leg.view).map_err(|err| End::Failed(err.to_string()))?;
+        let program = match leg.is_copy() {
+            true => Arc::new(Program::of_copy(&leg.view.schema)),
+            false => Program::shared(&leg.view).map_err(|err| End::Failed(err.to_string()))?,
+        };
         if let Some(reason) = program.outdated() {
             return Err(End::Failed(reason.to_string()));
+        }
+
+        if leg.awaits_parent() {
+            leg = Box::pin(self.follow_parent()).await?;
         }
 
         // Fence earlier attempts. Each target answers with its stored `FillPosition`.
@@ -214,19 +224,19 @@ impl<'a> FillExecutor<'a> {
             && let Some(done) = plan::reached(&leg, &attempt.targets)
         {
             self.reached(done, plan::positions_at(&leg, &attempt.targets, done));
-            newest = self.region.next_end(done, options.fill_live_rows);
+            newest = self.end_before_split(&leg, done, self.region.next_end(done, options.fill_live_rows));
         }
         attempt.slow.wait(attempt.pace.delay(&leg));
 
         // If the feeder is a view that is still filling, its rows are intermediate results that would be retracted.
-        // Wait for it.
-        let is_early = leg.round == 0 && self.region.is_filling();
+        // Wait for it. A sealed region starts no first round either.
+        let is_early = leg.pinned().is_none() && (self.region.is_filling() || self.region.is_closed_for_split());
 
         // A paused live leg starts no window. Under a hold, which a cut or `ADMIN CHECK` sets, it starts none that ends
         // after the hold's sequence. In both cases it finishes an open window, so that all targets reach the same
         // sequence.
         let hold = self.region.hold_of(self.id.view).filter(|hold| leg.is_live && hold.upto < newest);
-        let newest = if leg.is_paused { Sequence(0) } else { hold.map_or(newest, |hold| hold.upto) };
+        let newest = if leg.is_paused { self.end_while_paused(&leg) } else { hold.map_or(newest, |hold| hold.upto) };
 
         let next = match is_early || (leg.is_paused && !leg.is_live) {
             true => Next::Wait,
@@ -242,6 +252,7 @@ impl<'a> FillExecutor<'a> {
             attempt.pace.window(window.since, window.upto, self.context.options.fill_reach(), least, most);
             attempt.slow.wait(attempt.pace.delay(leg));
         }
+        self.announce_sibling(leg, &window).await?;
         self.send(leg, &attempt.program, window, &mut attempt.targets).await
     }
 
@@ -335,7 +346,7 @@ impl<'a> FillExecutor<'a> {
     }
 
     /// Fails a leg that retains too much, because its view is paused or the view's regions cannot be written.
-    fn refuse_if_stale(&self, leg: &LegState) -> Result<(), End> {
+    pub(super) fn refuse_if_stale(&self, leg: &LegState) -> Result<(), End> {
         let (options, now) = (self.context.options, self.context.clock.now());
         let kept = leg.pinned().map_or(0, |pinned| self.region.bytes_since(pinned));
         let limits = (options.fill_stale_bytes, options.fill_stale_ms);
@@ -368,7 +379,7 @@ impl<'a> FillExecutor<'a> {
     }
 
     /// Logs a step of the leg in the feeder region. Returns the leg's new state.
-    async fn log(&self, step: LegStep) -> Result<LegState, End> {
+    pub(super) async fn log(&self, step: LegStep) -> Result<LegState, End> {
         let command = Command::Leg { leg: self.id, epoch: self.epoch, step };
         match decode_answer(&self.group.propose(command.encode()).await?)? {
             LegAnswer::Leg(leg) => Ok(*leg),
@@ -376,7 +387,7 @@ impl<'a> FillExecutor<'a> {
         }
     }
 
-    async fn until_detached(&self) {
+    pub(super) async fn until_detached(&self) {
         let mut changes = self.region.watch_legs();
         while self.region.leg(self.id).is_some() && changes.changed().await.is_ok() {}
     }

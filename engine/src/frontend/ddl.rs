@@ -7,4 +7,5 @@ pub(super) mod index;
 pub(super) mod replace;
 pub(super) mod sink;
 pub(super) mod source;
+pub(super) mod split;
 pub(super) mod view;

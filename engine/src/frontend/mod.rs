@@ -65,6 +65,7 @@ pub use self::ingest::parquet_values::ParquetValues;
 pub(crate) use self::read::stream::{RowStream, Streamed};
 use self::route::Routes;
 pub(crate) use self::route::full_disks::added_bytes;
+pub(crate) use self::route::partition::own_share;
 pub use self::route::partition::split;
 pub use self::session::Session;
 pub(crate) use self::session::admission::{Admission, Pass, interruption};

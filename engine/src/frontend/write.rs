@@ -34,7 +34,7 @@ use crate::protocol::{RegionRequest, Response};
 use crate::sql::to_column;
 use crate::task::join_all;
 use crate::types::{
-    Column, Key, Op, ROW_BYTES, RegionId, RequestId, Sequence, Value, encode_batch, encode_keys, row_bytes,
+    Column, Key, KeyHasher, Op, ROW_BYTES, RegionId, RequestId, Sequence, Value, encode_batch, encode_keys, row_bytes,
     with_one_nan,
 };
 
@@ -72,8 +72,8 @@ struct Chunk {
 }
 
 /// A statement's rows for one region, and their progress.
-struct Part<'a> {
-    region: &'a RegionDef,
+struct Part {
+    region: RegionId,
     rows: u64,
     /// Pieces that were written.
     chunks: usize,
@@ -107,12 +107,8 @@ impl Frontend {
                 self.convert(rows, deadline, move || frontend.cut(&table, images)).await?
             }
         };
-        let mut parts = Vec::new();
-        for (region, left) in shares {
-            let region = &table.regions[region];
-            parts.push(Part { region, rows: 0, chunks: 0, left, refused: Vec::new(), failure: None });
-        }
-        if let Some(lock) = lock.filter(|lock| parts.iter().all(|part| part.region.id != lock.region())) {
+        let mut parts = Vec::from_iter(shares.into_iter().map(|(at, left)| Part::new(table.regions[at].id, left)));
+        if let Some(lock) = lock.filter(|lock| parts.iter().all(|part| part.region != lock.region())) {
             Box::pin(lock.release(deadline)).await;
         }
         let mut table = Cow::Borrowed(table);
@@ -129,12 +125,14 @@ impl Frontend {
                 break;
             }
             let altered = self.altered(&table, version, deadline).await;
+            let mut moved = Vec::new();
             for part in parts.iter_mut().filter(|part| part.outdated().is_some()) {
                 part.failure = match &altered {
-                    Ok(altered) => self.recut(&mut part.left, &table, altered).err(),
+                    Ok(altered) => self.recut(part, &table, altered).map(|parts| moved.extend(parts)).err(),
                     Err(err) => Some(err.clone()),
                 };
             }
+            parts.append(&mut moved);
             match altered {
                 Ok(altered) => table = Cow::Owned(altered),
                 Err(_) => break,
@@ -202,19 +200,20 @@ impl Frontend {
     }
 
     /// Writes the remaining pieces of `part` in order, because the later of two rows with one key must win.
-    async fn write_part<'a>(
+    async fn write_part(
         &self,
         open: &OpenStatement,
         table: &TableDef,
-        mut part: Part<'a>,
+        mut part: Part,
         lock: Option<&Lock>,
         deadline: Deadline,
-    ) -> Part<'a> {
-        let lock = lock.filter(|lock| lock.region() == part.region.id);
+    ) -> Part {
+        let lock = lock.filter(|lock| lock.region() == part.region);
+        let region = &table.regions[part.region.number() as usize];
         while part.failure.is_none()
             && let Some(chunk) = part.left.pop_front()
         {
-            match self.send(open, table, part.region, &chunk, lock.map(Lock::id), deadline).await {
+            match self.send(open, table, region, &chunk, lock.map(Lock::id), deadline).await {
                 Ok(answer) => {
                     part.rows += answer.rows;
                     part.chunks += 1;
@@ -235,14 +234,24 @@ impl Frontend {
         part
     }
 
-    /// Converts the pieces in `left` to the table's new schema.
-    fn recut(&self, left: &mut VecDeque<Chunk>, was: &TableDef, is: &TableDef) -> Result<()> {
-        let mut recut = VecDeque::new();
-        for chunk in left.iter() {
-            recut.extend(self.chunks(self.reshaped(&chunk.images, was, is)?)?);
+    /// Converts the remaining pieces of `part` to the table's new schema. Returns the parts of the regions that a split has
+    /// moved some of their rows to.
+    fn recut(&self, part: &mut Part, was: &TableDef, is: &TableDef) -> Result<Vec<Part>> {
+        let mut shares: BTreeMap<RegionId, VecDeque<Chunk>> = BTreeMap::new();
+        let mut refused = Vec::new();
+        for Chunk { images, .. } in &part.left {
+            // A moved row has another sequence, so the statement must read it again.
+            if images.expected.is_some() && is.regions.len() > was.regions.len() {
+                refused.extend(encode_keys(&images.rows, &was.schema.key()));
+                continue;
+            }
+            for (at, chunks) in self.cut(is, self.reshaped(images, was, is)?)? {
+                shares.entry(is.regions[at].id).or_default().extend(chunks);
+            }
         }
-        *left = recut;
-        Ok(())
+        part.refused.append(&mut refused);
+        part.left = shares.remove(&part.region).unwrap_or_default();
+        Ok(shares.into_iter().map(|(region, left)| Part::new(region, left)).collect())
     }
 
     /// Waits until the catalog has at least this schema `version` of `table`. All its regions then have it too.
@@ -378,7 +387,11 @@ pub(super) fn another_table(name: &str) -> Error {
     Error::invalid(Invalid::UnknownTable, format!("table {name:?} was dropped and created again"))
 }
 
-impl Part<'_> {
+impl Part {
+    fn new(region: RegionId, left: VecDeque<Chunk>) -> Part {
+        Part { region, rows: 0, chunks: 0, left, refused: Vec::new(), failure: None }
+    }
+
     /// The newer schema version for which a region refused the write.
     fn outdated(&self) -> Option<u64> {
         match &self.failure {
@@ -390,22 +403,22 @@ impl Part<'_> {
 
 impl Written {
     /// Counts the rows of finished parts. Fails if any part has.
-    fn add(&mut self, parts: Vec<Part<'_>>) -> Result<()> {
+    fn add(&mut self, parts: Vec<Part>) -> Result<()> {
         let mut failures = Vec::new();
         let mut in_part = false;
         for part in parts {
             self.rows += part.rows;
             if !part.refused.is_empty() {
-                self.refused.insert(part.region.id, part.refused);
+                self.refused.insert(part.region, part.refused);
             }
             match part.failure {
                 None if part.rows > 0 => {
-                    self.regions.insert(part.region.id);
+                    self.regions.insert(part.region);
                 }
                 None => {}
                 Some(failure) if part.rows > 0 => {
                     in_part = true;
-                    let (region, all) = (part.region.id, part.chunks + part.left.len());
+                    let (region, all) = (part.region, part.chunks + part.left.len());
                     let applied = format!("region {region} applied only {} of {all} pieces", part.chunks);
                     failures.push(match failure {
                         Error::Invalid { code: code @ Invalid::UniqueViolation, message, .. } => {
@@ -422,6 +435,14 @@ impl Written {
         match failures.into_iter().next() {
             None => Ok(()),
             Some(failure) => Err(self.failed(failure, in_part)),
+        }
+    }
+
+    /// After a split: assigns the refused keys to the regions that `table` has now.
+    fn follow_split(&mut self, table: &TableDef) {
+        let (hasher, regions) = (KeyHasher::of(&table.schema), table.regions.len() as u32);
+        for key in std::mem::take(&mut self.refused).into_values().flatten() {
+            self.refused.entry(RegionId::new(table.id, hasher.region(&key, regions))).or_default().push(key);
         }
     }
 

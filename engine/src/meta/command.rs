@@ -188,6 +188,17 @@ pub enum Command {
         /// Names the statement.
         request: StatementId,
     },
+    /// Begin to split a table, unless it has or is getting this many regions.
+    StartSplit {
+        /// Its name.
+        name: String,
+        /// Its regions after the split.
+        regions: u32,
+        /// The most rows per second to read from each region.
+        rate_limit: Option<u64>,
+        /// Names the statement.
+        request: StatementId,
+    },
 }
 
 /// A step that the runner takes by itself, mostly for a [`ClusterChange`].
@@ -406,6 +417,10 @@ pub enum Step {
     /// Create: all replicas exist. Drop: all replicas are gone. Truncate, alter: all regions have done it.
     /// Move: the old replica is gone.
     Done,
+    /// Split: the parents stop, and the siblings catch up.
+    Sealing,
+    /// Split: the catalog has the new regions. An ALTER tells them.
+    Committed,
 }
 
 impl Step {
@@ -437,6 +452,8 @@ impl Step {
             Step::Failing => "failing",
             Step::Indexing => "indexing",
             Step::Done => "done",
+            Step::Sealing => "sealing",
+            Step::Committed => "committed",
         }
     }
 }

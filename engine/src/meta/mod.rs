@@ -32,6 +32,7 @@ mod planner;
 mod procedure;
 mod runner;
 mod service;
+pub mod split;
 mod state;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@
 //! truncate Truncating  -> (ended: done)
 //! alter    Altering    -> (ended: done)
 //! index    Indexing    -> (ended: the index is ready; or failed, and an alter drops it)
+//! split    Splitting   -> Altering -> (ended), see the module `split`
 //! move     Making -> Joining -> Switching -> Leaving -> (ended: done)
 //!              \         \____________\__> Retracting -> Withdrawing -> (ended: failed)
 //!               \_________________________________________^
@@ -33,6 +34,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Progress, Reached, StatementId, Step};
+use super::split::{SplitWork, Stage};
 use super::view::{After, Doing, ViewWork};
 use crate::catalog::{RegionDef, TableDef};
 use crate::error::{Error, Invalid, Result};
@@ -161,6 +163,8 @@ pub enum ProcedureState {
         /// The cause.
         error: Error,
     },
+    /// A step of a split before its commit, or the drop of its siblings after an abort.
+    Splitting(Box<SplitWork>),
 }
 
 /// The addition, removal or replacement of one replica of a region.
@@ -247,6 +251,7 @@ impl Procedure {
             _ if change.is_some_and(|change| change.leaving().is_none()) => "add_replica",
             _ if change.is_some_and(|change| change.joining().is_none()) => "remove_replica",
             ProcedureState::View(work) => work.kind(),
+            ProcedureState::Splitting(_) => "split_table",
             ProcedureState::Indexing { .. } => "create_index",
             ProcedureState::Unpublished { .. } | ProcedureState::Dropping { .. } => {
                 if self.subject.table().is_some_and(|table| table.view.is_some()) { "drop_view" } else { "drop_table" }
@@ -281,6 +286,7 @@ impl Procedure {
         let by = ProcedureRef { procedure: self.id, step: self.step, term };
         match &self.state {
             ProcedureState::View(work) => work.next(self.whole(), by, attempt),
+            ProcedureState::Splitting(work) => work.next(self.whole(), by, attempt),
             ProcedureState::Prepared { open } | ProcedureState::Published { open } => {
                 let Subject::Whole(table) = &self.subject else { return Vec::new() };
                 self.of_replicas(open, |region, replica| {
@@ -351,6 +357,9 @@ impl Procedure {
     /// Timeouts, dead nodes and full disks are temporary. Only `Invalid`, which every retry would get too, aborts a
     /// procedure: an undecided creation, or a move whose new replica does not vote yet. A duplicate fails an index.
     pub fn progress(&self, answers: impl IntoIterator<Item = (Target, Result<Response>)>) -> Option<Progress> {
+        if let Some(work) = self.state.split() {
+            return work.progress(answers);
+        }
         if let ProcedureState::View(work) = &self.state {
             let answers: Vec<(Target, Result<Response>)> = answers.into_iter().collect();
             if let Some(error) = work.refusal(&answers) {
@@ -438,6 +447,8 @@ impl Procedure {
             | S::Leaving(_)
             | S::Retracting { .. }
             | S::Withdrawing { .. } => self.after_in_move(progress),
+            // The state machine advances a split, because its steps change the catalog.
+            S::Splitting(_) => Err(self.unexpected(progress)),
         }
     }
 
@@ -655,6 +666,7 @@ impl ProcedureState {
             ProcedureState::Truncating { .. } => Step::Truncating,
             ProcedureState::Altering { .. } => Step::Altering,
             ProcedureState::View(work) => work.step(),
+            ProcedureState::Splitting(work) => work.step(),
             ProcedureState::Indexing { .. } => Step::Indexing,
             ProcedureState::Making(_) => Step::Making,
             ProcedureState::Joining(_) => Step::Joining,
@@ -668,7 +680,9 @@ impl ProcedureState {
     /// The step that is recorded when the procedure ends in this state.
     pub fn end(&self) -> Step {
         match self {
-            ProcedureState::Undoing { .. } | ProcedureState::Withdrawing { .. } => Step::Failed,
+            ProcedureState::Undoing { .. } | ProcedureState::Withdrawing { .. } | ProcedureState::Splitting(_) => {
+                Step::Failed
+            }
             _ => Step::Done,
         }
     }
@@ -691,6 +705,7 @@ impl ProcedureState {
             | ProcedureState::Undoing { .. }
             | ProcedureState::Dropping { .. }
             | ProcedureState::Indexing { .. }
+            | ProcedureState::Splitting(_)
             | ProcedureState::Leaving(_)
             | ProcedureState::Withdrawing { .. } => true,
         }
@@ -711,10 +726,11 @@ impl ProcedureState {
         }
     }
 
-    /// Whether it truncates or alters a table, or controls a fill. These exclude each other.
+    /// Whether it truncates, alters or splits a table, or controls a fill. These exclude each other.
     pub(crate) fn is_of_rows(&self) -> bool {
         let controls = matches!(self, ProcedureState::View(work) if matches!(work.doing, Doing::Controlling { .. }));
-        controls || matches!(self, ProcedureState::Truncating { .. } | ProcedureState::Altering { .. })
+        let splits = self.split().is_some_and(|work| work.stage != Stage::Discarding);
+        controls || splits || matches!(self, ProcedureState::Truncating { .. } | ProcedureState::Altering { .. })
     }
 
     /// Whether it creates a table that is not published yet.
@@ -725,6 +741,11 @@ impl ProcedureState {
                 | ProcedureState::ReplicasCreated { .. }
                 | ProcedureState::GroupsFormed { .. }
         )
+    }
+
+    /// The split, if the procedure is one.
+    pub fn split(&self) -> Option<&SplitWork> {
+        if let ProcedureState::Splitting(work) = self { Some(work) } else { None }
     }
 
     /// The move, if the procedure is one.
@@ -755,6 +776,7 @@ impl ProcedureState {
             | ProcedureState::Altering { open, .. }
             | ProcedureState::Indexing { open, .. } => open.len(),
             ProcedureState::View(work) => work.open.len(),
+            ProcedureState::Splitting(work) => work.open.len() + work.open_replicas.len(),
             ProcedureState::Leaving(of) if of.change.leaving().is_none() => 0,
             ProcedureState::Withdrawing { of, .. } if of.change.joining().is_none() => 0,
             ProcedureState::Making(_)

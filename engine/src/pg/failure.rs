@@ -113,7 +113,7 @@ fn invalid_state(code: Invalid, reason: Option<&Reason>) -> &'static str {
         Invalid::DuplicateColumn => "42701",
         Invalid::DuplicateFile | Invalid::DuplicateUser => "42710",
         Invalid::HasDependants => "2BP01",
-        Invalid::ViewNotReady | Invalid::ViewFailed | Invalid::SourceStopped => "55000",
+        Invalid::ViewNotReady | Invalid::ViewFailed | Invalid::SourceStopped | Invalid::SplitFailed => "55000",
         Invalid::WrongType if reason == Some(&Reason::InvalidValue) => "22P02",
         Invalid::WrongType => "42804",
         Invalid::OutOfRange => "22003",

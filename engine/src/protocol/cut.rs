@@ -79,6 +79,8 @@ pub(crate) struct RegionState {
     pub is_closed: bool,
     /// The message for a reader, if it lacks rows.
     pub error: Option<String>,
+    /// The regions of its table, if that has split.
+    pub split_regions: Option<u32>,
 }
 
 /// How far a leg is in one feeder region.

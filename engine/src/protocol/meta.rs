@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::cluster::{ClusterChange, ClusterStatus};
+use super::split::SplitStatus;
 use crate::access::{UserChange, Users};
 use crate::catalog::{CreateTable, FailedIndex, TableDef};
 use crate::types::{Alteration, NodeId, ProcedureId, ReplicaId, SessionId, TableId, Timestamp};
@@ -155,6 +156,19 @@ pub enum MetaRequest {
     },
     /// Lists the unique indexes whose fills have failed. Linearizable.
     FailedIndexes,
+    /// Starts to split a table, unless it has or is getting this many regions. The answer is `Controlled`.
+    SplitTable {
+        /// Its name.
+        name: String,
+        /// Its regions after the split.
+        regions: u32,
+        /// The most rows per second to read from each region.
+        rate_limit: Option<u64>,
+        /// Identifies the statement, for deduplication.
+        request: (SessionId, u64),
+    },
+    /// Lists the last split of each table that has had one. Linearizable.
+    Splits,
 }
 
 /// A user's command to a fill.
@@ -281,4 +295,6 @@ pub enum MetaAnswer {
     Cluster(ClusterStatus),
     /// To `FailedIndexes`.
     FailedIndexes(Vec<FailedIndex>),
+    /// To `Splits`.
+    Splits(Vec<SplitStatus>),
 }

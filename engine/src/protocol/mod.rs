@@ -21,6 +21,7 @@ mod response;
 pub(crate) mod roster;
 pub mod sink;
 pub mod source;
+pub mod split;
 pub mod trash;
 
 pub use self::kind::Kind;

@@ -156,6 +156,8 @@ pub struct PinStatus {
     pub region: RegionId,
     /// Its name.
     pub name: String,
+    /// Whether a fill holds it, and no statement.
+    pub is_of_leg: bool,
     /// This sequence and all later ones stay readable.
     pub sequence: Sequence,
     /// Number of sequences assigned since.

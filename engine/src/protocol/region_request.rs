@@ -10,10 +10,11 @@ use super::lock::LockRequest;
 use super::region::{Absorb, Gate, Moment, ScanRequest, ViewChange, WriteRequest};
 use super::sink::SinkControl;
 use super::source::{Ends, Feed};
+use super::split::SplitChange;
 use super::{ProcedureRef, Replacement, Request};
 use crate::catalog::TableDef;
 use crate::types::{
-    FeederLeg, IndexId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, Schema, Sequence, TableId,
+    FeederLeg, IndexId, LegId, LogId, NodeId, ProcedureId, RegionId, ReplicaId, RequestId, Schema, Sequence, TableId,
 };
 
 /// A request to a replica of a region, mostly to its leader. It travels as [`Request::Region`].
@@ -132,6 +133,27 @@ pub enum RegionRequest {
         index: IndexId,
         /// True: checks this replica's own state. False: checks the current state, and must be sent to the leader.
         here: bool,
+    },
+
+    // Splits.
+    /// Logs a step of a split. For a seal, the answer also says that the sibling has all rows, files and legs.
+    Split {
+        /// The step.
+        change: Box<SplitChange>,
+        /// The procedure that sends it.
+        by: ProcedureRef,
+    },
+    /// Succeeds once a seal would be short: the copy is live, and has all that the parent had at the request.
+    RehearseSplit {
+        /// The procedure that sends it.
+        by: ProcedureRef,
+    },
+    /// Succeeds once a parent has shed the rows of `sibling`, and the view has all changes from before that.
+    AwaitLeg {
+        /// The leg that waits in the sibling.
+        leg: LegId,
+        /// The region that asks.
+        sibling: RegionId,
     },
 
     // Files, sources and sinks.
@@ -267,6 +289,8 @@ impl RegionRequest {
             | RegionRequest::DropReplica { by, .. }
             | RegionRequest::Alter { by, .. }
             | RegionRequest::Truncate { by }
+            | RegionRequest::Split { by, .. }
+            | RegionRequest::RehearseSplit { by }
             | RegionRequest::AddLearner { by, .. }
             | RegionRequest::ChangeMembers { by, .. }
             | RegionRequest::RemoveLearner { by, .. }

@@ -11,6 +11,7 @@ use super::load::LoadRequest;
 use super::meta::MetaRequest;
 use super::region::ScanRequest;
 use super::roster::Roster;
+use super::split::SplitChange;
 use crate::catalog::Findings;
 use crate::types::{Lineage, LogId, NodeId, ProcedureId, RegionId, ReplicaId, TableId};
 
@@ -103,7 +104,7 @@ pub enum Request {
     /// Makes the replica the only member of its group, without the consent of a majority. It names its recovery by
     /// `surveyed`, the replica's last entry at the survey. So a late or repeated request does nothing. Only meta gets
     /// `findings`. The answer is `Done`.
-    Force { replica: ReplicaId, surveyed: LogId, findings: Option<Box<Findings>> },
+    Force { replica: ReplicaId, surveyed: LogId, findings: Option<Box<Findings>>, split: Option<Box<SplitChange>> },
     /// Reads all files of the replica, unless it has just done so. The answer is `Done` if they are intact.
     Examine(ReplicaId),
     /// Asks meta's leader for [`Response::Lineage`]. It first replaces the lineage by the second one of `change`, if

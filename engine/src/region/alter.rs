@@ -17,9 +17,14 @@ use crate::types::{LogId, MergeMode, ProcedureId, Schema};
 
 impl Region {
     pub(super) fn apply_alter(&self, id: LogId, command: Bytes, by: ProcedureId, schema: Schema) -> Bytes {
-        let mut is_done = false;
+        let (mut is_done, mut split_step) = (false, None);
         let outcome = self.finish(id, command, |state| {
-            is_done = state.alter(by, schema);
+            // It is late or repeated if this procedure or a later one was already applied.
+            is_done = state.side.procedure < Some(by);
+            if is_done {
+                state.side.procedure = Some(by);
+                split_step = state.change_schema(self.id, schema);
+            }
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
         });
         if is_done {
@@ -30,17 +35,13 @@ impl Region {
             let (region, replica) = (self.id, self.spec.replica);
             self.engine.events.emit(|| Event::VersionSwapped { region, replica, why: "alter".into() });
         }
+        self.after_split_step(split_step);
         outcome
     }
 }
 
 impl State {
-    /// Returns false, and does nothing, if this procedure or a later one was already applied.
-    fn alter(&mut self, by: ProcedureId, schema: Schema) -> bool {
-        if self.side.procedure >= Some(by) {
-            return false;
-        }
-        self.side.procedure = Some(by);
+    pub(super) fn set_schema(&mut self, schema: Schema) {
         let mode = |schema: &Schema| schema.options().merge_mode;
         if mode(&schema) == MergeMode::Append && mode(self.version.schema()) != MergeMode::Append {
             self.side.appends_after = self.side.sequence;
@@ -50,6 +51,5 @@ impl State {
         self.version = Arc::new(before.with_rules(rules));
         self.exchange_indexes(&before);
         self.table = Arc::new(TableDef { schema, ..TableDef::clone(&self.table) });
-        true
     }
 }

@@ -64,6 +64,12 @@ pub(super) enum Verdict {
 impl Region {
     async fn apply_command(&self, id: LogId, command: Bytes) -> Result<Bytes> {
         let (write, sessions, files) = match Command::decode(&command)? {
+            // A recovery detaches views by the procedure 0, and nothing may refuse that.
+            Command::Expire { .. } | Command::Pin { .. } | Command::View { by: ProcedureId(1..), .. }
+                if let Some(refusal) = self.refuse_if_splitting(id, &command) =>
+            {
+                return Ok(refusal);
+            }
             Command::Write { write, sessions, files } => (write, sessions, files),
             Command::Alter { by, schema } => return Ok(self.apply_alter(id, command, by, *schema)),
             Command::Truncate { by } => return Ok(self.apply_truncate(id, command, by)),
@@ -81,6 +87,7 @@ impl Region {
             Command::Feed(feed) => return self.apply_feed(id, command, feed).await,
             Command::Backfill(chunk) => return self.apply_backfill(id, command, chunk).await,
             Command::CheckUnique(step) => return self.apply_check(id, command, step).await,
+            Command::Split { change, by } => return Ok(self.apply_split(id, command, by, *change)),
             Command::Output(OutputCommand::Gate(gate)) => return Ok(self.apply_gate(id, command, gate)),
             Command::Output(OutputCommand::Ship(ship)) => return self.apply_ship(id, command, ship).await,
         };
@@ -138,7 +145,9 @@ impl Region {
                 }
             }
         }
+        // A sender from before a split has the sibling's share of the file too, and this region cannot answer for that.
         if let Some(file) = &write.file
+            && self.version().rules.ranges.sheds.last().is_none_or(|shed| shed.version <= write.schema_version)
             && let Some(outcome) = self.state.lock().side.ingested.look(file)
         {
             self.engine.events.emit(|| Event::WriteRepeated { region: self.id, replica });
@@ -146,10 +155,12 @@ impl Region {
         }
 
         let schema = self.version().schema().clone();
-        if write.schema_version != schema.version {
+        // A seal always ends with the next version.
+        let needed = schema.version + u64::from(self.is_closed_for_split());
+        if write.schema_version != schema.version || needed != schema.version {
             let version = write.schema_version;
             self.engine.events.emit(|| Event::WriteOutdated { region: self.id, replica, version });
-            let changed = Error::SchemaChanged { region: self.id, version: schema.version };
+            let changed = Error::SchemaChanged { region: self.id, version: needed };
             return Ok(Verdict::Decided(Err(changed)));
         }
 

@@ -16,6 +16,7 @@ use crate::format;
 use crate::protocol::region::{Absorb, Gate, ViewChange, WriteAnswer, WriteRequest};
 use crate::protocol::sink::Ship;
 use crate::protocol::source::Feed;
+use crate::protocol::split::SplitChange;
 use crate::types::{FeederLeg, LegId, ProcedureId, Schema, Sequence, Timestamp};
 
 /// An entry of a region's log. Its effect depends only on the entry and the replicated state, and never on
@@ -31,7 +32,7 @@ pub enum Command {
         /// The most file names to remember, from the proposer's options.
         files: u64,
     },
-    /// Changes the schema. It has no effect if this procedure or a later one was already applied.
+    /// Changes the schema, and ends a split. It has no effect if this procedure or a later one was already applied.
     Alter {
         /// The procedure that sent it.
         by: ProcedureId,
@@ -110,6 +111,13 @@ pub enum Command {
     Output(OutputCommand),
     /// A step of the check that ends the fill of a unique index.
     CheckUnique(CheckStep),
+    /// A step of a split.
+    Split {
+        /// The change.
+        change: Box<SplitChange>,
+        /// The procedure that sent it, and that procedure's step.
+        by: (ProcedureId, u32),
+    },
 }
 
 /// The commands about a region's output. They are a group because their entries start with one shared tag.

@@ -43,6 +43,7 @@ impl Region {
         let version = self.version();
         let rules = &version.rules;
         let (ttl_ms, unit) = (rules.schema.options().ttl_ms?, rules.schema.time_unit()?);
+        self.check_not_splitting().ok()?;
         let (watermark, schema_version) = (rules.ranges.watermark(), rules.schema.version);
         let idle_since = rules.ranges.last_expiry().filter(|at| *at == self.visible());
         let earliest = self.earliest_times(&version).into_iter().min();

@@ -25,10 +25,11 @@ impl Region {
         outcome
     }
 
-    /// Refuses a new read of a closed region. Call it after the read has chosen its sequence.
+    /// Refuses a new read of a region that a switch or a split has closed. Call it after the read has chosen its sequence.
     ///
-    /// After this error a frontend asks meta. It retries while the view exists, and then looks the name up again.
+    /// After the error of a switch a frontend asks meta. It retries while the view exists, and then looks the name up again.
     pub(crate) fn check_open(&self) -> Result<()> {
+        self.check_not_splitting()?;
         let is_closed = self.state.lock().side.gate.is_closed;
         if is_closed { Err(Error::RegionNotFound { region: self.id }) } else { Ok(()) }
     }

@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 
 use super::State;
-use super::fill::progress::FillState;
+use super::fill::progress::{FillState, TargetState};
 use crate::storage::FileId;
 use crate::types::{ProcedureId, Sequence};
 
@@ -72,9 +72,14 @@ impl State {
         }
     }
 
+    /// The progress of a view's fill. A sibling forgets that of its copy when it opens.
+    fn filled_view(&self) -> Option<&TargetState> {
+        self.side.filled.as_ref().filter(|_| self.table.view.is_some())
+    }
+
     /// A region of a view passes these states in this order. A refill uses new regions.
     fn fill_stage(&self) -> u8 {
-        match self.side.filled.as_ref().map(|filled| &filled.state) {
+        match self.filled_view().map(|filled| &filled.state) {
             None => 0,
             Some(FillState::Filling) => 1,
             Some(FillState::Ready(_)) => 2,
@@ -84,7 +89,7 @@ impl State {
 
     /// The sum of the sources' epochs. An entry changes at most one of them.
     fn fences(&self) -> u128 {
-        let sources = self.side.filled.iter().flat_map(|filled| filled.sources.values());
+        let sources = self.filled_view().into_iter().flat_map(|filled| filled.sources.values());
         sources.map(|absorbed| u128::from(absorbed.epoch)).sum()
     }
 

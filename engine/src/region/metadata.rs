@@ -22,7 +22,7 @@ macro_rules! fields {
 
 fields! {
     applied, membership, sequence, digest, sessions, ingested, procedure, ranges, appends_after, pins, legs, ended,
-    filled, indexes, source, tracks, view, gate, unpaired, shipping, ledger, custody, trail, checks,
+    filled, indexes, source, tracks, view, gate, unpaired, shipping, ledger, custody, trail, checks, split,
 }
 
 /// Shows a replica's metadata to the listener, if the replica has an entry.

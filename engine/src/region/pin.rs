@@ -19,6 +19,7 @@ impl Region {
         let status = |name: String, sequence: Sequence, at| PinStatus {
             region: self.id,
             name,
+            is_of_leg: false,
             sequence,
             newer: state.side.sequence.0 - sequence.0,
             bytes: state.version.bytes_since(sequence),
@@ -26,7 +27,11 @@ impl Region {
         };
         let named = state.side.pins.iter().map(|(name, pin)| status(name.clone(), pin.sequence, pin.at));
         let of_leg = |(id, leg): (&LegId, &LegState)| {
-            Some(status(format!("materialized view {} leg {}", leg.view.name, id.leg), leg.pinned()?, leg.at))
+            let name = match leg.is_copy() {
+                true => format!("split of {}", leg.view.name),
+                false => format!("materialized view {} leg {}", leg.view.name, id.leg),
+            };
+            Some(PinStatus { is_of_leg: true, ..status(name, leg.pinned()?, leg.at) })
         };
         named.chain(state.side.legs.iter().filter_map(of_leg)).collect()
     }

@@ -151,10 +151,8 @@ impl Region {
 
     /// The sequence at which `request` reads. Fails if `version` cannot serve it.
     fn sequence_of(&self, version: &Version, visible: Sequence, request: &ScanRequest) -> Result<Sequence> {
-        if request.schema_version != version.schema().version {
-            return Err(Error::SchemaChanged { region: self.id, version: version.schema().version });
-        }
         let upto = request.upto.unwrap_or(visible);
+        self.check_version(version, request, upto)?;
         if upto > visible {
             let what = format!("replica {} of region {} has not applied {upto} yet", self.spec.replica, self.id);
             return Err(Error::Busy { what });

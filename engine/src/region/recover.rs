@@ -8,6 +8,7 @@ use super::command::{Command, OutputCommand};
 use super::{Region, decode_definition};
 use crate::catalog::{TableDef, Traces};
 use crate::protocol::region::ViewChange;
+use crate::protocol::split::SplitChange;
 use crate::types::{ProcedureId, TableId};
 
 impl Region {
@@ -21,7 +22,11 @@ impl Region {
             traces.origins.insert(stored.id, stored.schema);
         }
 
-        for (id, leg) in &state.side.legs {
+        for (id, leg) in state.side.legs.iter().chain(state.side.split.inherited_legs()) {
+            if leg.is_copy() {
+                traces.closed.insert(id.view);
+                continue;
+            }
             traces.note_table(&leg.view);
             traces.feeders.entry(id.view).or_default().insert(self.id);
             traces.note_control(id.view, leg.told_by);
@@ -52,6 +57,18 @@ impl Region {
                 ViewChange::Fail { .. } => _ = traces.stopped.insert(self.id.table()),
                 ViewChange::Begin | ViewChange::Ready => {}
             },
+            Ok(Command::Split { change, .. }) => match *change {
+                SplitChange::Copy { schema, .. } | SplitChange::Follow { schema } => {
+                    let table = self.state.lock().table.clone();
+                    traces.note_table(&TableDef { schema: *schema, ..TableDef::clone(&table) });
+                    traces.closed.insert(table.id);
+                }
+                SplitChange::Inherit { legs, .. } => {
+                    legs.keys().for_each(|leg| _ = traces.feeders.entry(leg.view).or_default().insert(self.id));
+                    legs.values().for_each(|leg| traces.note_table(&leg.view));
+                }
+                SplitChange::Adopt { .. } | SplitChange::Seal { .. } => {}
+            },
             Ok(Command::Output(OutputCommand::Gate(gate))) if gate.is_closed => {
                 traces.closed.insert(self.id.table());
             }
@@ -60,11 +77,14 @@ impl Region {
     }
 
     /// The first entries of a survivor. It reuses the sequences of the lost entries, so its `readers` must not go on.
-    /// If it belongs to a view, it must not show older rows than before.
-    pub(crate) fn first_entries(&self, readers: &BTreeSet<TableId>) -> Vec<Bytes> {
+    /// If it belongs to a view, it must not show older rows than before. It must not take the writes of its sibling, so
+    /// it follows the table's last `split`.
+    pub(crate) fn first_entries(&self, readers: &BTreeSet<TableId>, split: Option<Box<SplitChange>>) -> Vec<Bytes> {
         let table = self.state.lock().table.clone();
         let detach = readers.iter().map(|view| ViewChange::Detach { view: *view });
         let fail = table.view.is_some().then(|| ViewChange::Fail { reason: table.why_recovery_fails_views() });
-        detach.chain(fail).map(|change| change.by(ProcedureId::default()).encode()).collect()
+        let follow = split.map(|change| Command::Split { change, by: Default::default() });
+        let of_views = detach.chain(fail).map(|change| change.by(ProcedureId::default()));
+        of_views.chain(follow).map(|command| command.encode()).collect()
     }
 }

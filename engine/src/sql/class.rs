@@ -81,7 +81,7 @@ impl Statement {
             Statement::ControlSource { .. } => ("ALTER SOURCE", Admin, Defines),
             Statement::DropSource { .. } => ("DROP SOURCE", Admin, Defines),
             Statement::CreateTable(_) => ("CREATE TABLE", ReadWrite, Defines),
-            Statement::AlterTable(_) => ("ALTER TABLE", ReadWrite, Defines),
+            Statement::AlterTable(_) | Statement::SplitTable { .. } => ("ALTER TABLE", ReadWrite, Defines),
             Statement::TruncateTable { .. } => ("TRUNCATE TABLE", ReadWrite, Defines),
             Statement::DropTable { .. } => ("DROP TABLE", ReadWrite, Defines),
             Statement::CreateView(_) | Statement::ReplaceView(_) => ("CREATE MATERIALIZED VIEW", ReadWrite, Defines),

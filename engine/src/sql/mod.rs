@@ -265,6 +265,15 @@ pub enum Statement {
     ChangeCluster(ClusterChange),
     /// `ADMIN RECOVER ..`
     Recover(Recovery),
+    /// `ALTER TABLE name SET (regions = n [, fill_rate_limit = m])`
+    SplitTable {
+        /// The table.
+        name: String,
+        /// Its new number of regions.
+        regions: u32,
+        /// The most rows per second to read from each region.
+        rate_limit: Option<u64>,
+    },
     /// `REFILL MATERIALIZED VIEW name WITH (regions = n)`
     RepartitionView {
         /// The view.
@@ -383,6 +392,8 @@ pub enum WaitFor {
         /// The table.
         table: String,
     },
+    /// `WAIT FOR TABLE name`
+    Table(String),
     /// `WAIT FOR SOURCE name`
     Source(String),
     /// `WAIT FOR CLUSTER`

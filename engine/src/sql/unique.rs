@@ -1,6 +1,6 @@
 //! A `UNIQUE` constraint of CREATE TABLE or ALTER TABLE. It is a unique index, and nothing else.
 
-use crate::types::{Alteration, Schema};
+use crate::types::{Alteration, MergeMode, Schema};
 
 /// `[CONSTRAINT name] UNIQUE (columns)` as written.
 #[derive(Clone, Debug)]
@@ -28,10 +28,11 @@ impl Unique {
         Alteration::AddUniqueIndex { name, columns: self.columns.clone() }
     }
 
-    /// Whether a new table needs no index for it: it has no name, and the row key or an index has its columns.
+    /// Whether a new table needs no index for it: it has no name, and a unique row key or an index has its columns.
     pub(super) fn is_implied_by(&self, schema: &Schema) -> bool {
         let key = schema.key().into_iter().map(|at| &schema.columns()[at].name);
         let has_columns = |index| schema.indexed_columns(index).map(|column| &column.name).eq(&self.columns);
-        self.name.is_none() && (key.eq(&self.columns) || schema.indexes().iter().any(has_columns))
+        let is_key = key.eq(&self.columns) && schema.options().merge_mode != MergeMode::Append;
+        self.name.is_none() && (is_key || schema.indexes().iter().any(has_columns))
     }
 }

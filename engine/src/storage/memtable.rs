@@ -298,7 +298,7 @@ pub(crate) struct MemtableScan {
 impl MemtableScan {
     pub(crate) fn new(memtable: Arc<Memtable>, plan: Arc<Plan>) -> MemtableScan {
         let (oldest, newest) = memtable.sequences().unwrap_or_default();
-        let may_hide = plan.hidden.hides(oldest, memtable.times().map(|(earliest, _)| earliest));
+        let may_hide = plan.hidden.may_hide_from(oldest, memtable.times().map(|(earliest, _)| earliest));
         // In append mode a key can have any number of rows, so seek to the exact version.
         let behind = plan.behind.as_ref().filter(|behind| behind.key == plan.range.from).map(|behind| behind.sequence);
         let from = InternalKey::new(plan.range.from.clone(), behind.unwrap_or(Sequence(u64::MAX)));

@@ -283,6 +283,10 @@ impl Plan {
             let hidden =
                 |(row, sequence): (usize, &Sequence)| self.hidden.hides(*sequence, times.map(|times| times[row]));
             and(rows.sequences.iter().enumerate().map(|row| !hidden(row)).collect());
+            if let Some(moved) = self.hidden.moved(&self.rules.schema) {
+                assert_eq!(rows.keys.len(), rows.sequences.len(), "rows that a split may hide have no keys");
+                and(rows.keys.iter().zip(&rows.sequences).map(|(key, sequence)| !moved.has(key, *sequence)).collect());
+            }
         }
         if self.since > Sequence(0) {
             and(rows.sequences.iter().map(|sequence| *sequence > self.since).collect());

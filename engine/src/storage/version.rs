@@ -275,7 +275,11 @@ impl Version {
         }
 
         let hidden = self.rules.ranges.upto(upto);
-        let is_hidden = |key: &Key, sequence| hidden != Hidden::default() && hidden.hides(sequence, self.time_of(key));
+        let moved = hidden.moved(self.schema());
+        let is_hidden = |key: &Key, sequence| {
+            hidden != Hidden::default() && hidden.hides(sequence, self.time_of(key))
+                || moved.as_ref().is_some_and(|moved| moved.has(key, sequence))
+        };
         let newest = |(at, key): (usize, &Key)| {
             // The keys of a large write usually ascend already.
             let at = if sorted.get(at) == Some(key) { at } else { sorted.partition_point(|other| other < key) };

@@ -474,6 +474,18 @@ impl Schema {
         self.options.source.as_ref()
     }
 
+    /// The number of regions since the table's last split. None: it has never split.
+    pub fn split_regions(&self) -> Option<u32> {
+        self.options.split_regions
+    }
+
+    /// The next version, with the same columns. With `regions` it completes a split, and without it ends an attempt.
+    pub(crate) fn after_split(&self, regions: Option<u32>) -> Schema {
+        let mut next = Schema { version: self.version + 1, ..self.clone() };
+        next.options.split_regions = regions.or(self.split_regions());
+        next
+    }
+
     /// The further settings of a source. Any other table has the default.
     pub fn source_reading(&self) -> Reading {
         self.options.reading

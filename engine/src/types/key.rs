@@ -295,6 +295,11 @@ pub fn decode_key(key: &Key, types: &[ColumnType]) -> Result<Vec<Value>, KeyErro
     if rest.is_empty() { Ok(values) } else { Err(KeyError("longer than its columns")) }
 }
 
+/// The bytes of `key` after its first cell. None are left of a malformed key.
+pub(super) fn skip_cell(mut key: &[u8], column_type: ColumnType) -> &[u8] {
+    if take(&mut key, column_type).is_ok() { key } else { &[] }
+}
+
 /// Decodes the first columns of each key.
 pub(crate) fn decode_columns<'a>(
     keys: impl Iterator<Item = &'a [u8]>,

@@ -7,6 +7,7 @@ mod batch;
 mod column;
 mod duration;
 mod fill;
+mod hash;
 mod id;
 mod index;
 mod key;
@@ -28,6 +29,8 @@ pub use column::{Column, ColumnDefault, ColumnId, ColumnType, PLAIN_NUMERIC, Sch
 pub(crate) use column::{INSTANT, ROW_ID, ROW_ID_TYPE, SchemaError, key_column};
 pub use duration::{DurationError, parse_duration_ms};
 pub use fill::{FeederLeg, FillPosition, LegId};
+pub(crate) use hash::KeyHasher;
+pub use hash::hashed_region;
 pub use id::{
     Incarnation, IndexId, LogId, NodeId, Op, ProcedureId, RegionId, ReplicaId, RequestId, Sequence, SessionId, TableId,
     Timestamp, Vote,

@@ -20,6 +20,8 @@ pub(super) struct Settings {
     pub replacement: Option<Box<Replacement>>,
     /// The columns that hold instants. Only a view that is no sink has any.
     pub instants: BTreeSet<ColumnId>,
+    /// The number of regions since the table's last split.
+    pub split_regions: Option<u32>,
 }
 
 impl Settings {
@@ -73,6 +75,7 @@ enum StoredMode {
     SinkWith(SinkDef, Box<SinkExtras>),
     LenientSink { sink: SinkDef, extras: Box<SinkExtras>, accepts_duplicates: bool, sweeps: bool },
     ViewWithInstants(BTreeSet<ColumnId>),
+    Split(MergeMode, u32),
 }
 
 /// What the bytes of a [`SinkDef`] lack, as of format 15.
@@ -113,8 +116,10 @@ impl StoredMode {
 }
 
 impl From<Settings> for StoredOptions {
-    fn from(Settings { options, source, reading, sink, replacement, instants }: Settings) -> StoredOptions {
+    fn from(settings: Settings) -> StoredOptions {
+        let Settings { options, source, reading, sink, replacement, instants, split_regions } = settings;
         let merge_mode = match (options.merge_mode, source, replacement) {
+            (mode, ..) if let Some(regions) = split_regions => StoredMode::Split(mode, regions),
             (mode, Some(source), _) if reading == Reading::default() => StoredMode::Source(mode, source),
             (mode, Some(source), _) => StoredMode::SourceWith(mode, source, reading),
             (mode, None, Some(replacement)) => StoredMode::Replacement(mode, replacement),
@@ -155,6 +160,7 @@ impl From<StoredOptions> for Settings {
         let replacement = if let StoredMode::Replacement(_, it) = &stored.merge_mode { Some(it.clone()) } else { None };
         let instants =
             if let StoredMode::ViewWithInstants(ids) = &stored.merge_mode { ids.clone() } else { BTreeSet::new() };
+        let split_regions = if let StoredMode::Split(_, regions) = stored.merge_mode { Some(regions) } else { None };
         let (merge_mode, source) = match stored.merge_mode {
             StoredMode::LastRow
             | StoredMode::ViewWithInstants(_)
@@ -163,7 +169,7 @@ impl From<StoredOptions> for Settings {
             | StoredMode::HeirSink(..)
             | StoredMode::SinkWith(..)
             | StoredMode::LenientSink { .. } => (MergeMode::LastRow, None),
-            StoredMode::Replacement(mode, _) => (mode, None),
+            StoredMode::Replacement(mode, _) | StoredMode::Split(mode, _) => (mode, None),
             StoredMode::LastNonNull => (MergeMode::LastNonNull, None),
             StoredMode::Append => (MergeMode::Append, None),
             StoredMode::Source(mode, source) | StoredMode::SourceWith(mode, source, _) => (mode, Some(source)),
@@ -178,6 +184,6 @@ impl From<StoredOptions> for Settings {
             memtable_bytes: stored.memtable_bytes,
             flush_interval_ms: stored.flush_interval_ms,
         };
-        Settings { options, source, reading, sink, replacement, instants }
+        Settings { options, source, reading, sink, replacement, instants, split_regions }
     }
 }

@@ -15,7 +15,7 @@ use super::{Errors, Failure, mismatch};
 use crate::catalog::{TableDef, columns};
 use crate::error::Result;
 use crate::sql::{KeyedPlan, ViewPlan};
-use crate::types::{Key, Op, Sequence};
+use crate::types::{Key, Op, Schema, Sequence};
 
 /// What becomes of the rows that one scan of a feeder reads.
 #[derive(Debug)]
@@ -37,6 +37,8 @@ enum Into {
     },
     Partials(Arc<Calls>),
     Changes(Encoder),
+    /// The feeder's own rows, whose key columns are at these positions.
+    Copies(Vec<usize>),
 }
 
 /// Combines the changes of several pages into one delta of a view with aggregates.
@@ -110,6 +112,12 @@ impl Leg {
         Ok(Leg { number, select, delta: delta.clone(), into })
     }
 
+    /// The leg that passes the rows of a table through.
+    pub(super) fn of_copy(schema: &Schema) -> Leg {
+        let select = Select::of_columns(schema.columns().iter().map(|column| column.name.clone()).collect());
+        Leg { number: 0, select, delta: schema.to_arrow(), into: Into::Copies(schema.key()) }
+    }
+
     /// The names of the feeder's columns to read, in this order: those that the query uses.
     pub(crate) fn columns(&self) -> &[String] {
         &self.select.columns
@@ -145,7 +153,7 @@ impl Leg {
             return Ok(combiner.finish());
         }
 
-        let count = rows.num_rows();
+        let (count, columns) = (rows.num_rows(), rows.columns());
         assert!(keys.len() == count && sequences.len() == count, "{count} rows");
         let passed = self.select.run(rows, signs.values(), errors)?;
         let row = |row: &u32| {
@@ -155,6 +163,10 @@ impl Leg {
         let rows: Vec<(&Key, Sequence)> = passed.rows.iter().map(row).collect();
         Ok(match &self.into {
             Into::Rows { made, key } => self.rows(&passed.outputs, &passed.signs, &rows, appends, made, key),
+            Into::Copies(key) => {
+                let made = Vec::from_iter((0..columns.len()).map(Some));
+                self.rows(columns, &passed.signs, &rows, appends, &made, key)
+            }
             Into::Changes(encoder) => Delta { rows: encoder.encode(&passed, &rows, &self.delta), ops: Vec::new() },
             Into::Partials(_) => unreachable!("it has a combiner"),
         })

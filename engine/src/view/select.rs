@@ -32,6 +32,11 @@ pub(super) struct Passed {
 }
 
 impl Select {
+    /// Passes all rows, and computes nothing.
+    pub(super) fn of_columns(columns: Vec<String>) -> Select {
+        Select { columns, filter: None, outputs: Vec::new() }
+    }
+
     pub(super) fn new(plan: &LegPlan) -> Result<Select> {
         let used = plan.filter.iter().chain(&plan.outputs).flat_map(|expr| expr.column_refs());
         let used: BTreeSet<&str> = used.map(|column| column.name()).collect();

@@ -67,6 +67,8 @@ pub(crate) enum Notice<'a> {
     MetaApplied(&'a Command, &'a Outcome, &'a MetaState),
     /// A recovery has lost committed entries. The model has forgotten them.
     EntriesLost(&'a Rewind<'a>),
+    /// A split has made a new sibling with the id of one that was discarded. The model has forgotten that one.
+    Reborn(RegionId),
 }
 
 /// Where a region goes on after a recovery.

@@ -84,6 +84,11 @@ impl Leaders {
         None
     }
 
+    pub(super) fn forget(&mut self, region: RegionId) {
+        self.elections.remove(&region);
+        self.current.remove(&region);
+    }
+
     pub(crate) fn of(&self, region: RegionId) -> Option<&Leader> {
         self.current.get(&region)
     }

@@ -117,6 +117,14 @@ impl Model {
         lost
     }
 
+    /// A split has made a new sibling with the id of one that was discarded.
+    pub(crate) fn forget(&mut self, sibling: RegionId) {
+        self.log.rewind(sibling, 0);
+        self.rows.forget(sibling);
+        self.leaders.forget(sibling);
+        self.fills.forget_links_to(sibling);
+    }
+
     /// A recovery has lost entries that these views have read or stored.
     pub(crate) fn doom(&mut self, views: &[TableId]) {
         self.doomed.extend(views);
@@ -204,9 +212,14 @@ impl Model {
 
     /// The rows of a table that are visible now.
     pub(crate) fn rows(&self, table: &TableDef) -> Vec<(Key, Row)> {
-        let regions = table.regions.iter().filter_map(|region| self.region(region.id));
-        let rows = regions.flat_map(|region| region.visible(region.sequence()));
-        rows.map(|(key, _, row)| (key.clone(), row)).collect()
+        let mut rows = Vec::new();
+        self.each_row(table, &|region| self.sequence(region), &mut |key, row| rows.push((key.clone(), row.clone())));
+        rows
+    }
+
+    /// The newest sequence of a region.
+    pub(crate) fn sequence(&self, region: RegionId) -> Sequence {
+        self.region(region).map(RegionModel::sequence).unwrap_or_default()
     }
 
     /// The newest sequences of a table's regions.

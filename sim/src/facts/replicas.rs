@@ -170,6 +170,11 @@ impl Replicas {
         self.opened.get(&region).into_iter().flatten().copied()
     }
 
+    /// Whether a replica of the region was ever opened.
+    pub(crate) fn has_had(&self, region: RegionId) -> bool {
+        self.opened.contains_key(&region)
+    }
+
     /// Whether the node has ever had a replica of the table.
     pub(crate) fn has_hosted(&self, table: TableId, node: NodeId) -> bool {
         self.hosts.contains(&(table, node))

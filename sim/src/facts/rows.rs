@@ -9,6 +9,7 @@
 //! decoded with the engine's wire codec.
 
 mod batches;
+pub(crate) mod split;
 pub(crate) mod unique;
 
 use std::cmp::Reverse;
@@ -24,10 +25,11 @@ use engine::event::Event;
 use engine::protocol::region::{ViewChange, WriteRequest};
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::types::{
-    ColumnId, ColumnType, IndexId, Key, LegId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId, Value,
-    decode_batch, encode_keys,
+    ColumnId, ColumnType, IndexId, Key, LegId, LogId, MergeMode, Op, Position, RegionId, Schema, Sequence, TableId,
+    Value, decode_batch, encode_keys,
 };
 
+use self::split::Splits;
 use self::unique::{Check, Duplicate};
 use super::log::{Content, Entry};
 
@@ -147,6 +149,7 @@ pub(crate) struct RegionModel {
     backfills: BTreeMap<IndexId, Backfilled>,
     /// The pinned sequences, each with the entry that pinned it.
     pins: BTreeMap<Pinned, (Sequence, u64)>,
+    pub splits: Splits,
 }
 
 /// How far a destination has read a feeder region.
@@ -440,6 +443,11 @@ impl RegionModel {
         self.pins.values().copied().collect()
     }
 
+    /// Whether a statement has pinned a sequence.
+    pub(crate) fn has_named_pin(&self) -> bool {
+        self.pins.keys().any(|pinned| matches!(pinned, Pinned::Name(_)))
+    }
+
     /// The row that a read by key finds after each of the key's versions; none: it finds none.
     pub(crate) fn states(&self, key: &Key) -> impl Iterator<Item = (Sequence, Option<Row>)> {
         self.versions.get(key).into_iter().flat_map(|versions| {
@@ -459,11 +467,12 @@ impl RegionModel {
         named.filter_map(|index| self.backfills.get(&index.id))
     }
 
-    /// Whether the region was created with the index. A table with a UNIQUE constraint is, and so is a view that takes the
-    /// place of another one.
+    /// Whether the region was created with the index. A table with a UNIQUE constraint is, and so are a sibling, and a view
+    /// that takes the place of another one.
     pub(crate) fn has_inherited(&self, index: IndexId) -> bool {
         let first = self.schemas.first().filter(|schema| schema.version == 1);
         first.is_some_and(|schema| schema.indexes().iter().any(|inherited| inherited.id == index))
+            || self.splits.birth.as_ref().is_some_and(|birth| birth.indexes.contains(&index))
     }
 
     /// Whether the backfill of `index` has stored all rows up to `end`. None is the end of the region.
@@ -520,13 +529,13 @@ impl RegionModel {
         let Some(time) = self.newest().and_then(|schema| Some(schema.columns()[schema.time_index()?].id)) else {
             return;
         };
-        self.remove(sequence, |newest| newest.is_some_and(|row| row[&time] < Value::Timestamp(before)));
+        self.remove(sequence, |_, newest| newest.is_some_and(|row| row[&time] < Value::Timestamp(before)));
     }
 
     /// Adds a tombstone at `sequence` to each key whose newest version satisfies `goes`.
-    fn remove(&mut self, sequence: Sequence, goes: impl Fn(Option<&Row>) -> bool) {
+    fn remove(&mut self, sequence: Sequence, goes: impl Fn(&Key, Option<&Row>) -> bool) {
         for (key, versions) in &mut self.versions {
-            if goes(versions.values().next_back().and_then(Option::as_ref)) {
+            if goes(key, versions.values().next_back().and_then(Option::as_ref)) {
                 versions.insert(sequence, None);
                 self.order.push((sequence, key.clone()));
             }
@@ -545,14 +554,14 @@ impl RegionModel {
         for entry in std::mem::take(&mut self.waiting) {
             self.sequence = entry.sequence;
             if let Some(command) = entry.command() {
-                self.apply(entry.id.index, command, &entry.outcome, entry.before);
+                self.apply(&entry, command);
             }
         }
     }
 
-    /// Applies the entry at `index`, which has moved the region's sequence on from `before`.
-    fn apply(&mut self, index: u64, command: &Command, outcome: &Bytes, before: Sequence) {
-        let sequence = self.sequence;
+    /// Applies an entry with its command.
+    fn apply(&mut self, entry: &Entry, command: &Command) {
+        let &Entry { region: id, id: LogId { index, .. }, ref outcome, before, sequence, .. } = entry;
         match command {
             // Fills only move pins here. A view's rows come with the event `ViewWritten`.
             Command::Leg { leg, .. } => {
@@ -564,8 +573,11 @@ impl RegionModel {
                 let told: BTreeMap<LegId, Sequence> = decode_answer(outcome).unwrap_or_default();
                 told.into_iter().for_each(|(leg, done)| self.pin_for(leg, Some(done), index));
             }
-            Command::View { change: ViewChange::Detach { view }, .. } => {
+            Command::View { change: ViewChange::Detach { view }, .. } if decode_outcome(outcome).is_ok() => {
                 self.pins.retain(|pinned, _| !matches!(pinned, Pinned::Leg(leg) if leg.view == *view));
+            }
+            Command::Absorb(batch) if self.splits.birth.is_some() && sequence > before => {
+                self.store_copy(batch, before)
             }
             Command::View { .. } | Command::Fence { .. } | Command::Absorb(_) | Command::Settle { .. } => {}
             Command::Output(_) => {}
@@ -575,7 +587,8 @@ impl RegionModel {
             _ if decode_outcome(outcome).is_err() => {}
             Command::Pin { name, .. } => _ = self.pins.entry(Pinned::Name(name.clone())).or_insert((sequence, index)),
             Command::Unpin { name } => _ = self.pins.remove(&Pinned::Name(name.clone())),
-            Command::Alter { schema, .. } => self.alter(Schema::clone(schema)),
+            Command::Alter { schema, .. } => self.change_schema(id, index, schema),
+            Command::Split { change, by } => self.follow_split(id, index, by.0, change),
             Command::Backfill(chunk) => {
                 let at = self.backfills.entry(chunk.index).or_default();
                 if !at.is_through && at.cursor == chunk.from {
@@ -590,7 +603,7 @@ impl RegionModel {
             Command::Feed(feed) => self.apply_write(&feed.delivery().expect("only deliveries write").write, before),
             Command::Expire { before, .. } => self.expire(*before, sequence),
             Command::Truncate { .. } => {
-                self.remove(sequence, |_| true);
+                self.remove(sequence, |_, _| true);
                 if self.pins.is_empty() {
                     self.emptied = sequence;
                 }

@@ -11,7 +11,7 @@ use engine::types::{
 };
 
 use super::fills::resumes::{Cause, Impact};
-use super::fills::{EPOCH_ATTEMPTS, FillId};
+use super::fills::{EPOCH_ATTEMPTS, FillId, Object};
 use super::testing::{BY, FEEDER, PLACE, absorb, done, leg, source, table, view};
 use super::*;
 
@@ -109,7 +109,7 @@ impl Run {
 
     /// The index stores the two rows before `end`, which the leader of `term` has read.
     fn backfill(&mut self, term: u64, end: u64) {
-        let index = self.model.fills.get(self.fill()).object.1.unwrap();
+        let Object::Index(_, index) = self.model.fills.get(self.fill()).object else { panic!("it fills an index") };
         let [from, to] = [end - 2, end].map(|rows| self.position(rows).within.map(|(_, place)| place.key));
         let chunk =
             Chunk { index, term, from, to, entries: Bytes::new(), sequences: vec![Sequence(end - 1), Sequence(end)] };

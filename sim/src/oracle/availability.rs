@@ -18,6 +18,7 @@ use std::time::Duration;
 use engine::event::Event;
 use engine::meta::MetaState;
 use engine::protocol::region::{Absorb, Taken, ViewChange};
+use engine::protocol::split::SplitChange;
 use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome};
 use engine::region::fill::progress::{LegState, LegStep};
 use engine::region::index::Chunk;
@@ -52,7 +53,8 @@ pub(crate) struct Availability {
 struct Control {
     is_paused: bool,
     rate_limit: Option<u64>,
-    by: ProcedureId,
+    /// The procedure, and the step of a split.
+    by: (ProcedureId, u32),
 }
 
 struct Attempt {
@@ -100,12 +102,21 @@ impl Availability {
             Command::View { change: ViewChange::Attach { ref view, .. }, by } if decode_outcome(outcome).is_ok() => {
                 let rate_limit = view.view.as_ref().and_then(|def| def.rate_limit);
                 let is_paused = view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job());
-                self.controls.entry((region, view.id)).or_insert(Control { is_paused, rate_limit, by });
+                self.controls.entry((region, view.id)).or_insert(Control { is_paused, rate_limit, by: (by, 0) });
             }
-            Command::View { change: ViewChange::Control { view, is_paused, rate_limit }, by } => {
-                if let Some(control) = self.controls.get_mut(&(region, view)).filter(|control| control.by <= by) {
-                    *control = Control { is_paused, rate_limit, by };
-                    self.attempts.retain(|(feeder, leg), _| (*feeder, leg.view) != (region, view));
+            Command::View { change: ViewChange::Control { view, is_paused, rate_limit }, by }
+                if decode_outcome(outcome).is_ok() =>
+            {
+                self.control(region, view, Control { is_paused, rate_limit, by: (by, 0) });
+            }
+            Command::Split { ref change, by } => {
+                let current = context.model.region(region).and_then(|rows| rows.newest()).map(|schema| schema.version);
+                if let SplitChange::Copy { ref schema, is_paused, rate_limit, .. } = **change
+                    && Some(schema.version) == current
+                {
+                    let control = Control { is_paused, rate_limit, by };
+                    self.controls.entry((region, region.table())).or_insert(control);
+                    self.control(region, region.table(), control);
                 }
             }
             Command::Leg { leg: id, ref step, .. } => match (step, decode_answer(outcome)) {
@@ -133,6 +144,14 @@ impl Availability {
             _ => {}
         }
         Ok(())
+    }
+
+    /// The legs of `view` in `region` get the control `new`, unless it is late.
+    fn control(&mut self, region: RegionId, view: TableId, new: Control) {
+        if let Some(control) = self.controls.get_mut(&(region, view)).filter(|control| control.by <= new.by) {
+            *control = new;
+            self.attempts.retain(|(feeder, leg), _| (*feeder, leg.view) != (region, view));
+        }
     }
 
     fn check_takeover(&mut self, at: Duration, feeder: RegionId, id: LegId, leg: &LegState) -> Result<(), Violation> {
@@ -250,7 +269,7 @@ mod tests {
     /// A fill has this control. A leader takes it over as `leg`, and has read so many `rows` one second later.
     fn check(is_paused: bool, rate_limit: Option<u64>, leg: LegState, rows: u64) -> Result<(), String> {
         let (mut oracle, view) = (Availability::default(), PLACE.table());
-        oracle.controls.insert((FEEDER, view), Control { is_paused, rate_limit, by: BY });
+        oracle.controls.insert((FEEDER, view), Control { is_paused, rate_limit, by: (BY, 0) });
         let taken = oracle.check_takeover(Duration::ZERO, FEEDER, LegId { view, leg: 0 }, &leg);
         let batches =
             [0, rows].map(|read| Absorb { read, ..absorb(0, FillPosition::default(), FillPosition::default()) });

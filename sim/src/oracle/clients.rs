@@ -17,12 +17,13 @@ use std::time::Duration;
 
 use engine::catalog::TableDef;
 use engine::meta::MetaState;
-use engine::types::{Key, MergeMode, RegionId, Schema, Sequence};
+use engine::types::{Key, MergeMode, RegionId, Schema, TableId};
 
 use super::checks::Checks;
 use super::evidence::{first_difference, key_text, pairs, row_text, rows_diff, schema_of};
 use super::{Context, Notice, Oracle, Violation, fail, violation};
 use crate::facts::Model;
+use crate::facts::rows::split::Stamp;
 use crate::facts::rows::{Row, agree};
 use crate::outcome::item::{Item, Part};
 use crate::text::counted;
@@ -36,9 +37,9 @@ const VERSIONS: usize = 4;
 #[derive(Default)]
 pub(crate) struct ClientOracle {
     /// The versions of each key that a client has seen, and since when. The newest is last.
-    floors: BTreeMap<(RegionId, Key), Vec<(Duration, Sequence)>>,
-    /// The regions that have lost entries.
-    rewound: BTreeSet<RegionId>,
+    floors: BTreeMap<(RegionId, Key), Vec<(Duration, Stamp)>>,
+    /// The tables with a region that has lost entries.
+    rewound: BTreeSet<TableId>,
     pub(crate) checks: Checks,
     /// A read by key has returned a row.
     pub(crate) has_compared_a_row: bool,
@@ -51,9 +52,9 @@ impl Oracle for ClientOracle {
 
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         if let Notice::EntriesLost(rewind) = notice {
-            self.rewound.insert(rewind.region);
-            for (_, floors) in self.floors.iter_mut().filter(|((region, _), _)| *region == rewind.region) {
-                floors.retain(|(_, sequence)| *sequence <= rewind.sequence);
+            self.rewound.insert(rewind.region.table());
+            for floors in self.floors.values_mut() {
+                floors.retain(|(_, (region, sequence))| *region != rewind.region || *sequence <= rewind.sequence);
             }
         }
         Ok(())
@@ -73,9 +74,9 @@ impl ClientOracle {
     pub(crate) const NAME: &str = NAME;
 
     /// The oldest version of `key` that a read may return if it begins `at` this time.
-    pub(crate) fn floor(&self, region: RegionId, key: &Key, at: Duration) -> Sequence {
+    pub(crate) fn floor(&self, region: RegionId, key: &Key, at: Duration) -> Stamp {
         let floors = self.floors.get(&(region, key.clone())).map_or(&[][..], Vec::as_slice);
-        floors.iter().rev().find(|(since, _)| *since <= at).map_or(Sequence(0), |(_, sequence)| *sequence)
+        floors.iter().rev().find(|(since, _)| *since <= at).map_or(Stamp::default(), |(_, stamp)| *stamp)
     }
 
     /// A write of `row` (none: a delete) under `key` was acknowledged.
@@ -87,16 +88,15 @@ impl ClientOracle {
         key: &Key,
         row: Option<&Row>,
     ) -> Result<(), Violation> {
-        let history = model.region(region).into_iter().flat_map(|region| region.history(key));
-        let written = history.filter(|(_, version)| same(*version, row)).map(|(sequence, _)| sequence).last();
-        let Some(sequence) = written else {
+        let written = history(model, region, key).into_iter().rfind(|(_, version)| same(version.as_ref(), row));
+        let Some((stamp, _)) = written else {
             let written = format!("acknowledged: {}", shown(schema_of(model, region), row));
             let evidence = about_key(model, region, key, [written]);
             return self
                 .checks
                 .report(NAME, wrong_row("an acknowledged write is not in the log", evidence, region, key));
         };
-        self.raise(now, region, key, sequence);
+        self.raise(now, region, key, stamp);
         self.checks.report(NAME, Ok(()))
     }
 
@@ -107,7 +107,7 @@ impl ClientOracle {
         now: Duration,
         region: RegionId,
         key: &Key,
-        floor: Sequence,
+        floor: Stamp,
         rows: &[(Key, Row)],
     ) -> Result<(), Violation> {
         let found = match rows {
@@ -125,20 +125,21 @@ impl ClientOracle {
         self.has_compared_a_row |= found.is_some();
 
         // The read may have begun before a recovery lost the version of its floor.
-        let floor = match self.rewound.contains(&region) {
+        let floor = match self.rewound.contains(&region.table()) {
             true => floor.min(self.floor(region, key, now)),
             false => floor,
         };
-        let nothing = (floor == Sequence(0) && found.is_none()).then_some(Sequence(0));
-        let states = model.region(region).into_iter().flat_map(|region| region.states(key));
-        let seen = states.filter(|(sequence, row)| *sequence >= floor && same(row.as_ref(), found));
-        let Some(sequence) = seen.map(|(sequence, _)| sequence).next().or(nothing) else {
+        let nothing = (floor == Stamp::default() && found.is_none()).then_some(floor);
+        let states = model.versions_of(region, key, |rows| rows.states(key).collect());
+        let seen = states.into_iter().find(|(stamp, row)| *stamp >= floor && same(row.as_ref(), found));
+        let Some(stamp) = seen.map(|(stamp, _)| stamp).or(nothing) else {
+            let floor = stamp_text(region, floor);
             let read = format!("read: {}", shown(schema_of(model, region), found));
             let due = format!("a client had already seen version {floor}, so the read had to return it or a later one");
             let evidence = about_key(model, region, key, [read, due]);
             return self.checks.report(NAME, wrong_row("a read saw what it must not", evidence, region, key));
         };
-        self.raise(now, region, key, sequence);
+        self.raise(now, region, key, stamp);
         self.checks.report(NAME, Ok(()))
     }
 
@@ -216,10 +217,10 @@ impl ClientOracle {
         Ok(())
     }
 
-    fn raise(&mut self, now: Duration, region: RegionId, key: &Key, sequence: Sequence) {
+    fn raise(&mut self, now: Duration, region: RegionId, key: &Key, stamp: Stamp) {
         let floors = self.floors.entry((region, key.clone())).or_insert_with(|| Vec::with_capacity(1));
-        if floors.last().is_none_or(|(_, newest)| *newest < sequence) {
-            floors.push((now, sequence));
+        if floors.last().is_none_or(|(_, newest)| *newest < stamp) {
+            floors.push((now, stamp));
         }
     }
 }
@@ -244,7 +245,7 @@ pub(crate) fn about_key(
     lines: impl IntoIterator<Item = String>,
 ) -> Vec<String> {
     let schema = schema_of(model, region);
-    let history: Vec<_> = model.region(region).into_iter().flat_map(|region| region.history(key)).collect();
+    let history = history(model, region, key);
     let older = history.len().saturating_sub(VERSIONS);
     let mut evidence = vec![format!("region {region}, key {}", key_text(schema, key))];
     evidence.extend(lines);
@@ -253,8 +254,20 @@ pub(crate) fn about_key(
         (all, 0) => format!("the log has {} of the key:", counted(all as u64, "version")),
         (all, _) => format!("the log has {all} versions of the key, the latest are:"),
     });
-    evidence.extend(history[older..].iter().map(|(sequence, row)| format!("  {sequence} {}", shown(schema, *row))));
+    let line = |(stamp, row): &(Stamp, Option<Row>)| {
+        format!("  {} {}", stamp_text(region, *stamp), shown(schema, row.as_ref()))
+    };
+    evidence.extend(history[older..].iter().map(line));
     evidence
+}
+
+/// The written versions of `key`, from its `first` region on.
+fn history(model: &Model, first: RegionId, key: &Key) -> Vec<(Stamp, Option<Row>)> {
+    model.versions_of(first, key, |rows| rows.history(key).map(|(sequence, row)| (sequence, row.cloned())).collect())
+}
+
+fn stamp_text(first: RegionId, (region, sequence): Stamp) -> String {
+    if region > first { format!("{sequence} of {region}") } else { sequence.to_string() }
 }
 
 fn shown(schema: Option<&Schema>, row: Option<&Row>) -> String {
@@ -263,6 +276,8 @@ fn shown(schema: Option<&Schema>, row: Option<&Row>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use engine::types::Sequence;
+
     use super::*;
 
     #[test]
@@ -271,9 +286,9 @@ mod tests {
         let (region, key) = (RegionId::META, Key(vec![1].into()));
         let at = Duration::from_secs;
         for (time, sequence) in [(1, 5), (2, 9), (3, 7)] {
-            oracle.raise(at(time), region, &key, Sequence(sequence));
+            oracle.raise(at(time), region, &key, (region, Sequence(sequence)));
         }
-        let floors: Vec<u64> = (0..5).map(|time| oracle.floor(region, &key, at(time)).0).collect();
+        let floors: Vec<u64> = (0..5).map(|time| oracle.floor(region, &key, at(time)).1.0).collect();
         assert_eq!(floors, [0, 5, 9, 9, 9]);
     }
 
@@ -298,7 +313,8 @@ mod tests {
         let violation = ClientOracle::compare(None, MergeMode::LastRow, &rows, &rows).unwrap_err();
         assert_eq!(violation.signature, "the table returns a row twice");
         ClientOracle::compare(None, MergeMode::Append, &rows, &rows).unwrap();
-        let read = oracle.read(&Model::default(), Duration::ZERO, RegionId::META, &rows[0].0, Sequence(0), &rows[..2]);
+        let read =
+            oracle.read(&Model::default(), Duration::ZERO, RegionId::META, &rows[0].0, Stamp::default(), &rows[..2]);
         assert_eq!(read.unwrap_err().signature, "a read by key returns several rows");
         assert_eq!(oracle.checks.ran(NAME), 1);
     }

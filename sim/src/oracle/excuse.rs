@@ -164,6 +164,11 @@ pub(crate) fn rewound_index(rewound: &BTreeSet<TableId>, table: TableId) -> Opti
     rewound.contains(&table).then_some(Skip::Invalidated)
 }
 
+/// A parent or its sibling may lack rows of the split after a recovery has set a region of their table back.
+pub(crate) fn rewound_split(rewound: &BTreeSet<TableId>, table: TableId) -> Option<Skip> {
+    rewound.contains(&table).then_some(Skip::Invalidated)
+}
+
 /// A meta that has lost entries may contradict the regions, until it applies the entry that reconciles them.
 pub(crate) fn rewound_catalog(is_reconciling: bool) -> Option<Skip> {
     is_reconciling.then_some(Skip::Reconciling)

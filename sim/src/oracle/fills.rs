@@ -2,7 +2,7 @@
 //!
 //! # Invariants
 //!
-//! * A leg never goes back. A round ends at the sequence that the feeder has at the round's entry.
+//! * A leg never goes back. A round ends at the sequence that the feeder has at the round's entry, or at a [`split`].
 //! * No two leaders share an epoch. A region ignores an epoch once it has seen a later one.
 //! * A destination absorbs a batch exactly if the batch starts at its position. No other batch writes rows.
 //! * A window ends where a write to the feeder ended.
@@ -17,6 +17,7 @@
 
 mod effort;
 pub(super) mod rereads;
+pub(super) mod split;
 #[cfg(test)]
 mod tests;
 mod text;
@@ -33,6 +34,7 @@ use engine::region::command::{Command, LegAnswer, decode_answer, decode_outcome}
 use engine::region::fill::progress::LegStep;
 use engine::types::{FeederLeg, FillPosition, LegId, LogId, RegionId, ReplicaId, Sequence, TableId};
 
+use self::split::{PASSES_A_SPLIT, next_split};
 use self::text::{At, fill_name, leg_answer};
 use super::bounds::Bounds;
 use super::checks::{Checked, Checks, HELD};
@@ -56,6 +58,10 @@ pub(crate) struct FillOracle {
     resumed: Vec<(RegionId, bool)>,
     /// The most batches that may be in flight to one region.
     window: u64,
+    /// For the copy of each split: whether all its siblings had the right rows.
+    copies: BTreeMap<LegId, bool>,
+    /// The tables with a region that has lost entries.
+    rewound: BTreeSet<TableId>,
     pub(crate) bounds: Bounds,
     pub(crate) checks: Checks,
 }
@@ -76,7 +82,7 @@ struct Region {
     done: BTreeMap<LegId, Sequence>,
     /// The leader of each term. None: it has restarted since, and has forgotten its proposals.
     leaders: BTreeMap<u64, Option<ReplicaId>>,
-    /// Set in a region of a view, from `Begin` on.
+    /// Set in a region of a view, from `Begin` on, and in a sibling until it opens.
     filled: Option<Filled>,
 }
 
@@ -104,6 +110,8 @@ struct Filled {
     sources: BTreeMap<FeederLeg, Progress>,
     /// The entry whose rows may be written.
     writes: Option<u64>,
+    /// In a sibling: the number of the only leg that it accepts.
+    copy: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -162,8 +170,13 @@ impl Oracle for FillOracle {
     }
 
     fn on_notice(&mut self, context: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
-        if let Notice::EntriesLost(rewind) = notice {
-            self.rewind(context.model, rewind.region);
+        match notice {
+            Notice::EntriesLost(rewind) => {
+                self.rewound.insert(rewind.region.table());
+                self.rewind(context.model, rewind.region);
+            }
+            Notice::Reborn(region) => _ = self.regions.remove(&region),
+            _ => {}
         }
         Ok(())
     }
@@ -273,7 +286,7 @@ impl FillOracle {
     }
 
     /// How far `place`, a region of a view, is with `source`.
-    pub(crate) fn frontier(&self, place: RegionId, source: FeederLeg) -> Frontier {
+    pub(crate) fn frontier(&self, model: &Model, place: RegionId, source: FeederLeg) -> Frontier {
         let leg = LegId { view: place.table(), leg: source.leg };
         let done = self.done(leg, source.feeder);
         let filled = self.regions.get(&place).and_then(|region| region.filled.as_ref());
@@ -281,7 +294,7 @@ impl FillOracle {
         let FillPosition { done: since, within } = position.unwrap_or_default();
         // The window may be complete without a last batch to this destination.
         let within = within.filter(|(upto, _)| Some(*upto) > done);
-        Frontier { since: since.max(done), within }
+        Frontier { since: self.counted(model, leg, source.feeder, since.max(done)), within }
     }
 
     /// The number of rows that `source` claims to have read up to the position of `place`, while both are in round 1.
@@ -316,6 +329,10 @@ impl FillOracle {
         for (leg, feeder) in legs_of(model, view) {
             let known = self.regions.get(&feeder);
             let newest = due.get(&feeder).copied().unwrap_or_else(|| self.sequence(feeder));
+            // The leg of its parent brings the rows that a sibling has got from the copy.
+            if due.contains_key(&feeder) && model.region(feeder).and_then(|rows| rows.copied_until()) >= Some(newest) {
+                continue;
+            }
             let source = || source_text(FeederLeg { leg: leg.leg, feeder });
             match known.and_then(|known| known.legs.get(&leg)) {
                 None => return Some(format!("the fill from {} has not been created", source())),
@@ -332,15 +349,17 @@ impl FillOracle {
         view.regions.iter().find(|region| !self.is_ready(region.id)).map(|region| format!("{} is not READY", region.id))
     }
 
-    /// At calm: checks that the log and the `leader` of `region` have exactly the legs of `views`.
+    /// At calm: checks that the log and the `leader` of `region` have exactly the legs of `views`. It may have the `copy`
+    /// of a paused split.
     pub(crate) fn judge_residue<'a>(
         &mut self,
         model: &Model,
         views: impl Iterator<Item = &'a TableDef>,
+        copy: Option<LegId>,
         region: RegionId,
         leader: &[LegStatus],
     ) -> Result<(), Violation> {
-        let checked = self.check_legs(model, views, region, leader);
+        let checked = self.check_legs(model, views, copy, region, leader);
         self.checks.report(NAME, checked)
     }
 
@@ -348,6 +367,7 @@ impl FillOracle {
         &self,
         model: &Model,
         views: impl Iterator<Item = &'a TableDef>,
+        copy: Option<LegId>,
         region: RegionId,
         leader: &[LegStatus],
     ) -> Result<(), Violation> {
@@ -355,6 +375,7 @@ impl FillOracle {
             .flat_map(|view| legs_of(model, view))
             .filter(|(_, feeder)| *feeder == region)
             .map(|(leg, _)| leg)
+            .chain(copy.filter(|copy| self.feeds(region, copy.view)))
             .collect();
         let known = self.regions.get(&region);
         let logged: BTreeSet<LegId> = known.into_iter().flat_map(|known| known.legs.keys()).copied().collect();
@@ -453,7 +474,7 @@ impl FillOracle {
     fn rows_read(&self, model: &Model, leg: LegId, feeder: RegionId) -> u64 {
         let Some((rows, view)) = model.region(feeder).zip(model.table(leg.view)) else { return 0 };
         let source = FeederLeg { leg: leg.leg, feeder };
-        let of_place = |place: RegionId| match self.frontier(place, source) {
+        let of_place = |place: RegionId| match self.frontier(model, place, source) {
             Frontier { since: Some(since), .. } => rows.visible(since).count(),
             Frontier { within: Some((upto, position)), .. } => {
                 rows.visible(upto).take_while(|(key, sequence, _)| is_before(key, *sequence, &position)).count()
@@ -486,6 +507,7 @@ impl FillOracle {
         }
         let at = At { model, region: id, log_id };
         match *command {
+            Command::Alter { .. } | Command::Split { .. } => self.follow_split(&at)?,
             Command::View { change: ViewChange::Attach { ref legs, ref view }, .. }
                 if decode_outcome(outcome).is_ok() =>
             {
@@ -654,7 +676,7 @@ impl FillOracle {
             let end = format!("no write to the feeder ended at {upto}");
             return wrong("a batch is of a window that ends in the middle of a write", vec![end]);
         }
-        HELD
+        self.check_handover(at, batch)
     }
 
     fn written(&mut self, id: RegionId, log_id: LogId, ops: &Bytes) -> Result<(), Violation> {
@@ -679,6 +701,10 @@ impl FillOracle {
             let Some(known) = self.regions.get(&feeder).filter(|known| !known.ended.contains(&view.id)) else {
                 continue;
             };
+            // A sibling that goes on from its parent's leg has only later writes.
+            if model.birth(feeder).is_some_and(|birth| birth.opened.is_none()) || model.is_heir(leg, feeder) {
+                continue;
+            }
             // A source that is a view must be read up to where it became READY. It may fail while this entry is in
             // flight.
             let needed = known.filled.as_ref().map_or(Some(Sequence(0)), |filled| filled.ready_at);
@@ -763,7 +789,11 @@ impl Region {
         if goes_back {
             return wrong("a leg goes back", moved());
         }
-        if now.round != before.round && now.upto != Some(self.sequence) {
+        let split = next_split(at, now.done).map(|shed| shed.after);
+        if now.round != before.round && split.is_some() && now.upto > split {
+            return wrong(PASSES_A_SPLIT, moved());
+        }
+        if now.round != before.round && now.upto != Some(split.unwrap_or(self.sequence)) {
             return wrong("a round ends elsewhere than at the newest sequence of its entry", moved());
         }
         if now.upto != before.upto && now.round == before.round && !now.is_live {
@@ -804,10 +834,11 @@ impl Region {
         legs: &BTreeMap<LegId, (u64, Sequence)>,
         told: &BTreeMap<LegId, Sequence>,
     ) -> Result<(), Violation> {
-        let mut expected = BTreeMap::new();
+        let (mut expected, mut skips_a_split) = (BTreeMap::new(), false);
         for (id, (epoch, done)) in legs {
             let leg = self.legs.get_mut(id).filter(|leg| leg.epoch == *epoch && leg.is_live);
             if let Some(leg) = leg.filter(|leg| Some(*done) >= leg.done) {
+                skips_a_split |= next_split(at, leg.done).is_some_and(|shed| shed.after < *done);
                 leg.done = Some(*done);
                 self.done.insert(*id, *done);
                 expected.insert(*id, *done);
@@ -815,6 +846,7 @@ impl Region {
         }
         let signature = match expected.values().any(|done| *done > self.sequence) {
             true => "a leg is through with what it did not read",
+            false if skips_a_split => PASSES_A_SPLIT,
             false if expected != *told => "a leg is answered wrongly",
             false => return Ok(()),
         };
@@ -843,7 +875,8 @@ impl Region {
     }
 
     fn greet(&mut self, source: FeederLeg, epoch: u64) -> Taken {
-        let Some(filled) = &mut self.filled else { return Taken::Gone };
+        let accepts = |filled: &&mut Filled| filled.copy.is_none_or(|copy| copy == source.leg);
+        let Some(filled) = self.filled.as_mut().filter(accepts) else { return Taken::Gone };
         if filled.stage == Stage::Failed {
             return Taken::Failed { message: String::new() };
         }

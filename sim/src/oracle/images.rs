@@ -82,6 +82,15 @@ impl Promise {
     }
 }
 
+impl DiskImageOracle {
+    /// An earlier image may be checked later, so it keeps the history that it was taken under.
+    fn branch(&mut self, change: impl FnOnce(&mut History)) {
+        let mut history = lock(&self.history).clone();
+        change(&mut history);
+        self.history = Arc::new(Mutex::new(history));
+    }
+}
+
 impl Oracle for DiskImageOracle {
     fn name(&self) -> &'static str {
         NAME
@@ -98,12 +107,8 @@ impl Oracle for DiskImageOracle {
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         match notice {
             Notice::DiskWiped(node) => self.on_wipe(node),
-            Notice::EntriesLost(rewind) => {
-                // An earlier image may be checked later, so it keeps the history that it was taken under.
-                let mut history = lock(&self.history).clone();
-                history.forget(rewind.region, rewind.first);
-                self.history = Arc::new(Mutex::new(history));
-            }
+            Notice::EntriesLost(rewind) => self.branch(|history| history.forget(rewind.region, rewind.first)),
+            Notice::Reborn(region) => self.branch(|history| history.discard(region)),
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => {
                 self.note_promises(node, &Event::Truncated { replica, last: Some(last) })

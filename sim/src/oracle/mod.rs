@@ -70,6 +70,7 @@ use crate::outcome::item::Item;
 use checks::Checks;
 pub(crate) use clients::ClientOracle;
 pub(crate) use fills::rereads::Rereads;
+pub(crate) use fills::split::copy_of;
 pub(crate) use fills::{FillOracle, Job};
 pub(crate) use images::DiskImageOracle;
 pub(crate) use indexes::IndexOracle;

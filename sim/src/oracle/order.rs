@@ -45,6 +45,9 @@ impl Oracle for Order {
 
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
         self.is_disturbed |= matches!(notice, Notice::Fault);
+        if let Notice::Reborn(region) = notice {
+            self.regions.remove(&region);
+        }
         Ok(())
     }
 

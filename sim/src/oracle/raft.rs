@@ -9,7 +9,7 @@
 //! * Terms in a log never decrease. Logs that agree on an entry agree on all earlier ones.
 //! * A committed entry is durable on a quorum, and never changes. No follower loses an acknowledged entry.
 //! * Entries are applied in order and without gaps, and purged <= flushed <= applied <= committed.
-//! * A replica is dropped only with its table, or after a committed membership change has removed its vote.
+//! * A replica is dropped only with its table or its aborted split, or after a committed membership change has removed its vote.
 //!
 //! After `ADMIN RECOVER`, only the entries in the survivor's log count as committed (`losses`).
 //!
@@ -24,7 +24,7 @@ use std::ops::RangeInclusive;
 
 use engine::event::Event;
 use engine::meta::{Command, MetaState};
-use engine::types::{LogId, NodeId, RegionId, ReplicaId, TableId, Vote};
+use engine::types::{LogId, NodeId, RegionId, ReplicaId, Vote};
 
 pub(crate) use self::losses::Loss;
 use super::checks::{Checked, Checks, HELD};
@@ -45,8 +45,8 @@ pub(crate) struct RaftOracle {
     group_of: BTreeMap<ReplicaId, ReplicaId>,
     /// The same by region.
     first_of: BTreeMap<RegionId, ReplicaId>,
-    /// The tables of the catalog.
-    tables: BTreeSet<TableId>,
+    /// The regions of the catalog's tables.
+    regions: BTreeSet<RegionId>,
     pub(crate) checks: Checks,
 }
 
@@ -148,6 +148,7 @@ impl Oracle for RaftOracle {
         match notice {
             Notice::ReplicaWiped(node, replica) => self.release(node, replica),
             Notice::LogEndLost(node, replica, last) => self.log_end_lost(node, replica, last),
+            Notice::Reborn(region) => _ = self.first_of.remove(&region),
             // The operator has given up the other voters.
             Notice::MetaApplied(Command::ChangeCluster { change, .. }, _, meta)
                 if !change.recovered_regions().is_empty() =>
@@ -159,9 +160,11 @@ impl Oracle for RaftOracle {
                 {
                     self.replica(of.change.leaves.1, of.change.leaves.0).is_given_up = true;
                 }
-                self.stand(meta.tables().map(|table| table.id).collect());
+                self.stand(meta.tables().flat_map(|table| &table.regions).map(|def| def.id).collect());
             }
-            Notice::MetaApplied(.., meta) => self.stand(meta.tables().map(|table| table.id).collect()),
+            Notice::MetaApplied(.., meta) => {
+                self.stand(meta.tables().flat_map(|table| &table.regions).map(|def| def.id).collect())
+            }
             _ => {}
         }
         Ok(())
@@ -198,9 +201,9 @@ impl RaftOracle {
         leader.purged.is_some_and(|purged| Some(purged.index) > last)
     }
 
-    /// Sets the tables of the catalog. The replicas of other tables may be dropped at any time.
-    pub(crate) fn stand(&mut self, tables: BTreeSet<TableId>) {
-        self.tables = tables;
+    /// Sets the regions of the catalog's tables. The replicas of other regions may be dropped at any time.
+    pub(crate) fn stand(&mut self, regions: BTreeSet<RegionId>) {
+        self.regions = regions;
     }
 
     /// Follows an event that has no check.
@@ -500,8 +503,7 @@ impl RaftOracle {
     fn dropped(&mut self, node: NodeId, id: ReplicaId) -> Checked {
         let first = self.group_of.get(&id).copied();
         let region = self.first_of.iter().find(|(_, one)| self.group_of.get(*one).copied() == first);
-        let Some(region) = region.map(|(region, _)| *region).filter(|region| self.tables.contains(&region.table()))
-        else {
+        let Some(region) = region.map(|(region, _)| *region).filter(|region| self.regions.contains(region)) else {
             // It is dropped with its table. Its durable entries still count, as their acknowledgement may be in flight.
             return HELD;
         };
@@ -718,7 +720,7 @@ mod tests {
         let formed = || {
             let mut watched = Watched::formed();
             [A, B, C].into_iter().for_each(|replica| watched.fine(opened(replica)));
-            watched.0.stand([FEEDER.table()].into());
+            watched.0.stand([FEEDER].into());
             watched
         };
         assert_eq!(formed().hear(dropping(C)).unwrap_err(), "a replica with a vote was dropped");

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use engine::event::Event;
 use engine::meta::MetaState;
 use engine::protocol::region::{ReplicaStatus, ViewChange};
+use engine::protocol::split::SplitChange;
 use engine::region::command::{Command, decode_outcome};
 use engine::types::{LogId, RegionId, ReplicaId, RequestId, Sequence};
 
@@ -151,6 +152,9 @@ impl Oracle for ReplicaOracle {
     }
 
     fn on_notice(&mut self, _: &Context<'_>, notice: Notice<'_>) -> Result<(), Violation> {
+        if let Notice::Reborn(region) = notice {
+            self.regions.remove(&region);
+        }
         if let Notice::EntriesLost(rewind) = notice
             && let Some(region) = self.regions.get_mut(&rewind.region)
         {
@@ -212,6 +216,9 @@ fn follows(
         }
         // These take one sequence, after the rows that they remove.
         (Ok(Command::Truncate { .. } | Command::Expire { .. }), Ok(_)) => 1,
+        // So does the end of a split in its parent.
+        (Ok(Command::Alter { schema, .. }), Ok(_)) => u64::from(schema.split_regions().is_some()),
+        (Ok(Command::Split { change, .. }), Ok(_)) => u64::from(matches!(*change, SplitChange::Follow { .. })),
         // The rows of a sink's entry are its marks and claims.
         (Ok(Command::Write { .. } | Command::Feed(_) | Command::Output(_)) | Err(_), Ok(answer)) => answer.rows,
         _ => 0,

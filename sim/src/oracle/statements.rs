@@ -191,6 +191,7 @@ impl Ddl {
             StartDrop { name, request, .. }
             | StartRefill { name, request }
             | StartAlter { name, request, .. }
+            | StartSplit { name, request, .. }
             | ChangeCluster { change: ClusterChange::SetReplicas { name, .. }, request }
             | StartTruncate { name, request }
             | StartMove { name, request, .. } => (request, Some(name)),
@@ -264,6 +265,10 @@ impl Oracle for Statements {
         match notice {
             Notice::EntriesLost(rewind) => {
                 self.rewind(at, rewind);
+                Ok(())
+            }
+            Notice::Reborn(region) => {
+                self.history.forget(region);
                 Ok(())
             }
             Notice::Acknowledged(node, region, answer) => self.check_acknowledgement(node, region, answer),
@@ -673,6 +678,7 @@ fn subject(statement: Statement) -> Option<Subject> {
         | Statement::RepartitionView { name, .. }
         | Statement::ChangeCluster(ClusterChange::SetReplicas { name, .. })
         | Statement::TruncateTable { name }
+        | Statement::SplitTable { name, .. }
         | Statement::CreateIndex { table: name, .. }
         | Statement::DropIndex { table: name, .. }
         | Statement::MoveReplica { table: name, .. } => Subject::Definition(name),

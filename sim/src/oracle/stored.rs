@@ -88,6 +88,12 @@ impl History {
         self.metadata.retain(|(of, entry, _), _| *of != region || entry.index < first);
     }
 
+    /// Forgets a region of which no replica is left.
+    pub(super) fn discard(&mut self, region: RegionId) {
+        self.forget(region, 0);
+        self.lost.retain(|(of, _), _| *of != region);
+    }
+
     /// Records the metadata after an entry, or compares it with the record. The error has the fields that differ, and their text.
     pub(super) fn check_replay(&mut self, metadata: &Metadata<'_>) -> Result<(), (Vec<&'static str>, String)> {
         let found = metadata.checksums();

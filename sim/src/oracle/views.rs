@@ -125,6 +125,13 @@ impl Oracle for ViewOracle {
             _ => {}
         }
 
+        // The copy of a split is a leg whose view is the table. Its failure aborts the split.
+        if let Event::LegFailed { region, view, .. } = event
+            && context.model.name(region.table().0).is_some_and(|table| table == *view)
+        {
+            return Ok(());
+        }
+
         let fills = context.earlier().expect("the oracle of fills is registered before that of views");
         self.flushes.values_mut().for_each(|flush| flush.follow(context.model, fills));
         self.switches.follow(context.model, fills);
@@ -272,7 +279,8 @@ impl ViewOracle {
         region: RegionId,
         event: &Event,
     ) -> Result<(), Violation> {
-        let Some((entry, view)) = model.log.fresh(region).zip(model.table(region.table())) else { return Ok(()) };
+        let view = model.table(region.table()).filter(|table| table.view.is_some());
+        let Some((entry, view)) = model.log.fresh(region).zip(view) else { return Ok(()) };
         let judged = self.regions.entry(region).or_default();
         match *event {
             Event::ViewErrors { errors, sources, ref reason, .. } => {
@@ -436,7 +444,7 @@ impl ViewOracle {
             none => none.insert(Absorbed::new(view, region).map_err(|err| unable(view, &err.to_string()))?),
         };
         let through = absorbed.through();
-        let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(region, source)));
+        let frontiers = sources(model, view).into_iter().map(|source| (source, fills.frontier(model, region, source)));
         absorbed.advance(model, view, frontiers).map_err(|err| unable(view, &err.to_string()))?;
         let Some([expected, found]) = absorbed.take_touched(model, view, &mut self.queries) else {
             self.checks.excused(NAME, Skip::Uncomputable);
@@ -482,7 +490,7 @@ impl ViewOracle {
             return Ok(());
         }
 
-        let Ok(result) = self.result(model, view, &|source| fills.frontier(region, source)) else {
+        let Ok(result) = self.result(model, view, &|source| fills.frontier(model, region, source)) else {
             self.checks.excused(NAME, Skip::Uncomputable);
             return Ok(());
         };
@@ -575,7 +583,8 @@ fn place(
     feeder: Option<RegionId>,
 ) -> Vec<String> {
     let received = |source: FeederLeg| {
-        let (Frontier { since, within }, newest) = (fills.frontier(region, source), fills.sequence(source.feeder));
+        let (Frontier { since, within }, newest) =
+            (fills.frontier(model, region, source), fills.sequence(source.feeder));
         let position = FillPosition { done: since, within };
         let name = source_text(source);
         if position == FillPosition::default() {

@@ -109,6 +109,8 @@ worded! {
         /// A statement or a probe timed out. Or a row is missing, and a statement with an unknown outcome may have
         /// removed it.
         NoAnswer = "no answer arrived in time",
+        /// A workload's write would have made a duplicate.
+        Duplicate = "a unique index refused the write",
         /// For example, a probe of an index that is filling.
         Refused = "the engine refused the statement",
         ViewNotReady = "the client got view_not_ready after its first answer",

@@ -358,7 +358,8 @@ impl Counter {
 fn silent_rows(model: &Model, id: FillId, row: u64) -> Range<u64> {
     let course = &model.fills.get(id).course;
     let (Subject::View(leg), Some(round)) = (id.subject, course.rounds.first()) else { return 0..0 };
-    let (Some(view), all) = (model.table(leg.view), round.rows.len() as u64) else { return 0..0 };
+    let view = model.table(leg.view).filter(|table| table.view.is_some());
+    let (Some(view), all) = (view, round.rows.len() as u64) else { return 0..0 };
     let is_silent = |range: Range<u64>| {
         let (source, rows) =
             (FeederLeg { leg: leg.leg, feeder: id.source }, &round.rows[range.start as usize..range.end as usize]);

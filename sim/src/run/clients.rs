@@ -23,7 +23,7 @@ use engine::options::Options;
 use engine::protocol::meta::{MetaAnswer, MetaRequest};
 use engine::protocol::{Request, Response};
 use engine::sql::{Statement, parse};
-use engine::types::{Column, Key, NodeId, RegionId, Sequence, Value, encode_keys};
+use engine::types::{Column, Key, NodeId, RegionId, Value, encode_keys};
 use engine::{Error, Result};
 
 use self::sessions::Sessions;
@@ -32,6 +32,7 @@ use super::deadline::Deadline;
 use super::exposure::Spot;
 use super::hub::{Hub, now};
 use super::steps::has_timed_out;
+use crate::facts::rows::split::Stamp;
 use crate::facts::rows::{Row, row_at};
 use crate::oracle::reference::rows::shown_columns;
 use crate::oracle::stalls::{Sent, Waiting};
@@ -480,14 +481,14 @@ impl Clients {
         });
     }
 
-    /// The oldest sequence that a read of `key` may see, if it begins now with this `staleness`.
-    pub(crate) fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Sequence {
+    /// The oldest version that a read of `key` may see, if it begins now with this `staleness`.
+    pub(crate) fn floor(&self, table: &TableDef, key: &Key, staleness: Duration) -> Stamp {
         let state = self.hub.state();
         state.oracles.clients.floor(place(&state.model, table, key), key, now().saturating_sub(staleness))
     }
 
     /// A read of `key` found `found`.
-    pub(crate) fn saw(&self, table: &TableDef, key: &Key, floor: Sequence, found: &[(Key, Row)]) {
+    pub(crate) fn saw(&self, table: &TableDef, key: &Key, floor: Stamp, found: &[(Key, Row)]) {
         self.hub.check(|state| {
             let region = place(&state.model, table, key);
             state.oracles.clients.read(&state.model, now(), region, key, floor, found)
@@ -667,12 +668,13 @@ pub(super) fn quoted(name: &str) -> String {
     format!("\"{}\"", name.replace('"', "\"\""))
 }
 
-/// The region that holds or held `key`. For a key that was never written, any region of the table.
+/// The first region that has held `key`. For a key that was never written, any region of the table.
 fn place(model: &crate::facts::Model, table: &TableDef, key: &Key) -> RegionId {
     let has = |region: &&engine::catalog::RegionDef| {
         model.region(region.id).is_some_and(|region| region.history(key).next().is_some())
     };
-    table.regions.iter().find(has).or(table.regions.first()).map(|region| region.id).unwrap_or_default()
+    let regions = &model.table(table.id).unwrap_or(table).regions;
+    regions.iter().find(has).or(regions.first()).map(|region| region.id).unwrap_or_default()
 }
 
 /// The rows of SHOW JOBS.

@@ -1,7 +1,7 @@
 //! What follows from a rule with `fill`: a wait for the end of that fill, and a snapshot of the view's rows. Pure.
 //!
-//! A fill gets neither if its last wait expects `view_failed` or `unique_violation`, or if a later step or a rule may drop or cancel it. Any
-//! `DROP .. CASCADE` counts, even that of an unrelated table.
+//! A fill gets neither if its last wait expects `view_failed`, `unique_violation` or `split_failed`, or if a later step or a
+//! rule may drop or cancel it. Any `DROP .. CASCADE` counts, even that of an unrelated table.
 
 use engine::error::Invalid;
 use engine::sql::{JobVerb, Statement, WaitFor, quote_name};
@@ -14,14 +14,15 @@ use super::{Action, Rule, Scenario, Step, Until, Wait};
 use crate::outcome::line::Line;
 use crate::statement::{Kind, job, kind, parse_on_storage};
 
-/// A view or an index that a rule names, and that is left at the end.
+/// A view, an index or a splitting table that a rule names, and that is left at the end.
 struct Fill {
     name: String,
     /// The line of its first rule.
     line: u32,
     /// The table of an index.
     table: Option<String>,
-    is_sink: bool,
+    /// The kind of a fill without a table.
+    kind: Option<Kind>,
     is_awaited: bool,
 }
 
@@ -32,7 +33,8 @@ pub(super) fn waits(scenario: &Scenario) -> Vec<Step> {
     let wait = |fill: Fill| {
         let what = match &fill.table {
             Some(table) => format!("INDEX {} ON {}", quote_name(&fill.name), quote_name(table)),
-            None if fill.is_sink => format!("SINK {}", quote_name(&fill.name)),
+            None if fill.kind == Some(Kind::SplitTable) => format!("TABLE {}", quote_name(&fill.name)),
+            None if fill.kind == Some(Kind::CreateSink) => format!("SINK {}", quote_name(&fill.name)),
             None => format!("MATERIALIZED VIEW {}", quote_name(&fill.name)),
         };
         let action = Action::Sql(statement(&format!("WAIT FOR {what} TIMEOUT '{timeout}'")));
@@ -46,7 +48,7 @@ pub(super) fn result(scenario: &Scenario) -> Vec<String> {
     if scenario.workloads.iter().any(|workload| !workload.kind.scripted_writes().is_empty()) {
         return Vec::new();
     }
-    let views = fills(scenario).into_iter().filter(|fill| fill.table.is_none());
+    let views = fills(scenario).into_iter().filter(|fill| fill.table.is_none() && fill.kind != Some(Kind::SplitTable));
     views.map(|view| format!("SELECT * FROM {}", quote_name(&view.name))).collect()
 }
 
@@ -77,12 +79,16 @@ fn fills(scenario: &Scenario) -> Vec<Fill> {
 /// The fill after the last step. None if no step creates it, if it fails, or if a step or a rule may remove it.
 fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     let (mut exists, mut table, mut is_awaited) = (false, None, false);
-    let mut is_sink = false;
+    let mut made_by = None;
     for step in all_steps(&scenario.steps) {
         let sql = match &step.action {
             Action::Sql(step) if step.error.is_none() => &step.sql,
-            // The failed index is gone.
-            Action::Sql(step) if step.error.as_deref() == Some(Invalid::UniqueViolation.code()) => {
+            // The failed index or split is gone.
+            Action::Sql(step)
+                if [Invalid::UniqueViolation, Invalid::SplitFailed]
+                    .iter()
+                    .any(|error| step.error.as_deref() == Some(error.code())) =>
+            {
                 exists &= !parse_on_storage(&step.sql).is_some_and(|statement| awaits(&statement, name));
                 continue;
             }
@@ -95,7 +101,10 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
         match parse_on_storage(sql) {
             Some(Statement::CreateView(view)) if view.name == name => {
                 (exists, table, is_awaited) = (true, None, false);
-                is_sink = kind(sql) == Some(Kind::CreateSink);
+                made_by = kind(sql);
+            }
+            Some(Statement::SplitTable { name: split, .. }) if split == name => {
+                (exists, table, is_awaited, made_by) = (true, None, false, Some(Kind::SplitTable));
             }
             Some(Statement::CreateIndex { name: index, table: of, .. }) if index == name => {
                 (exists, table, is_awaited) = (true, Some(of), kind(sql) == Some(Kind::AlterTable));
@@ -116,7 +125,13 @@ fn follow(scenario: &Scenario, name: &str, line: u32) -> Option<Fill> {
     for drawn in &scenario.rules {
         exists &= !drawn.rule.statements().iter().any(|sql| may_remove(sql, name, table.as_deref()));
     }
-    (exists && !ends_failed(scenario, name)).then(|| Fill { name: name.to_string(), line, table, is_sink, is_awaited })
+    (exists && !ends_failed(scenario, name)).then(|| Fill {
+        name: name.to_string(),
+        line,
+        table,
+        kind: made_by,
+        is_awaited,
+    })
 }
 
 /// Whether a wait expects the fill to fail, and only queries follow. Another step could heal the view.
@@ -129,7 +144,7 @@ fn ends_failed(scenario: &Scenario, fill: &str) -> bool {
 }
 
 fn awaits(statement: &Statement, fill: &str) -> bool {
-    matches!(statement, Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } if name == fill)
+    matches!(statement, Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. } | WaitFor::Table(name), .. } if name == fill)
 }
 
 /// Whether the statement may remove the view `fill`, or the index `fill` of `table`.

@@ -72,6 +72,12 @@ struct Script<'a> {
     watchers: Vec<Watcher<'a>>,
 }
 
+impl Start {
+    fn is_split(&self) -> bool {
+        !self.is_index && self.feeders.contains(&self.name)
+    }
+}
+
 impl Order {
     pub(crate) fn of(steps: &[Step], rules: &[&Rule]) -> Order {
         let mut order = Order::default();
@@ -146,6 +152,10 @@ impl<'a> Script<'a> {
                 feeders.insert(table);
                 (name, true, false)
             }
+            Statement::SplitTable { name, .. } => {
+                feeders.insert(name.clone());
+                (name, false, false)
+            }
             Statement::RefillView { name } | Statement::RepartitionView { name, .. } => (name, false, false),
             Statement::ReplaceView(view) => (view.name, false, true),
             Statement::RefillConcurrently { name, .. } => (name, false, true),
@@ -184,7 +194,7 @@ impl<'a> Script<'a> {
         if own.is_index && other.is_index && own.feeders == other.feeders && may_share_a_region(first, later) {
             return Some(format!("a region fills the index {} before the index {}", own.name, other.name));
         }
-        if !own.is_index && !other.is_index && self.watches_reader_of(later, &own.name) {
+        if !own.is_index && !other.is_index && !own.is_split() && self.watches_reader_of(later, &own.name) {
             return Some(format!("{} reads {} only when that is filled", other.name, own.name));
         }
         let step = self.steps[from + 1..=to].iter().find(|step| self.may_need(&step.action, first))?;
@@ -222,6 +232,10 @@ impl<'a> Script<'a> {
 
     /// Whether `name` is `fill`, or reads it through any number of views.
     fn depends_on(&self, name: &str, fill: &str) -> bool {
+        // Readers go on while their table splits.
+        if self.starts.iter().any(|start| start.name == fill && start.is_split()) {
+            return name == fill;
+        }
         let mut readers = BTreeSet::from([fill]);
         for start in &self.starts {
             if start.feeders.iter().any(|feeder| readers.contains(feeder.as_str())) {
@@ -261,9 +275,13 @@ impl<'a> Script<'a> {
             // The feeders of an index include its table.
             return self.depends_on(fill, name) || self.depends_on(name, fill);
         }
+        if let Statement::WaitFor { what: WaitFor::Table(name), .. } | Statement::SplitTable { name, .. } = &statement {
+            return name == fill;
+        }
+        let is_split = self.starts.iter().any(|start| start.name == fill && start.is_split());
         match Facts::of(&statement) {
             Facts { kind, reads, .. } if kind.is_write() || kind == Kind::Query => {
-                reads.iter().any(|name| name.starts_with("sys.") || self.depends_on(name, fill))
+                reads.iter().any(|name| name.starts_with("sys.") || !is_split && self.depends_on(name, fill))
             }
             Facts { kind, .. } => {
                 let is_harmless = matches!(

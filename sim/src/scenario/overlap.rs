@@ -115,7 +115,7 @@ impl Operation {
             Kind::Flush => Operation::FlushViews,
 
             Kind::CreateTable => Operation::CreateTable,
-            Kind::AlterTable => Operation::Alter,
+            Kind::AlterTable | Kind::SplitTable => Operation::Alter,
             Kind::DropTable => Operation::DropTable,
             Kind::CreateView => Operation::CreateView,
             Kind::Refill => Operation::Refill,

@@ -131,7 +131,10 @@ fn of_environment(scenario: &Scenario) -> Vec<String> {
 fn ends_at_once(scenario: &Scenario) -> bool {
     let kind_of = |step: &Step| if let Action::Sql(one) = &step.action { kind(&one.sql) } else { None };
     let starts_fill = |step: &Step| {
-        matches!(kind_of(step), Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink | Kind::Refill))
+        matches!(
+            kind_of(step),
+            Some(Kind::CreateView | Kind::CreateIndex | Kind::CreateSink | Kind::Refill | Kind::SplitTable)
+        )
     };
     let waits = |step: &Step| {
         matches!(step.action, Action::Wait(_) | Action::Sleep(_) | Action::Join(_) | Action::Ending(_))

@@ -26,6 +26,7 @@ pub(crate) enum Kind {
     DropView,
     DropIndex,
     AlterTable,
+    SplitTable,
     AlterSource,
     SetReplicas,
     SetRateLimit,
@@ -79,6 +80,7 @@ impl Kind {
             Statement::DropView { .. } => DropView,
             Statement::DropIndex { .. } => DropIndex,
             Statement::AlterTable(_) => AlterTable,
+            Statement::SplitTable { .. } => SplitTable,
             Statement::User { .. } => User,
             Statement::RefillView { .. }
             | Statement::RepartitionView { .. }
@@ -95,7 +97,9 @@ impl Kind {
             Statement::Job { .. } => ControlJob,
             Statement::ControlSource { control: SourceControl::Pause | SourceControl::Resume, .. } => ControlSource,
             Statement::ControlSource { .. } => AlterSource,
-            Statement::WaitFor { what: WaitFor::View(_) | WaitFor::Index { .. }, .. } => WaitForFill,
+            Statement::WaitFor { what: WaitFor::View(_) | WaitFor::Index { .. } | WaitFor::Table(_), .. } => {
+                WaitForFill
+            }
             Statement::WaitFor { what: WaitFor::Source(_), .. } => WaitForSource,
             Statement::WaitFor { what: WaitFor::Cluster, .. } => WaitForCluster,
             Statement::Flush { .. } => Flush,
@@ -135,7 +139,9 @@ impl Kind {
     /// CREATE, DROP or ALTER.
     pub(crate) fn is_definition(self) -> bool {
         let is_drop = matches!(self, DropTable | DropSource | DropView | DropIndex | DropSink);
-        self.is_create() || is_drop || matches!(self, AlterTable | AlterSource | SetReplicas | SetRateLimit | User)
+        self.is_create()
+            || is_drop
+            || matches!(self, AlterTable | SplitTable | AlterSource | SetReplicas | SetRateLimit | User)
     }
 
     /// The engine compares two things of its own.

@@ -36,6 +36,7 @@ use crate::frontend::route::{Routes, mismatch};
 use crate::frontend::{Frontend, Output, Session};
 use crate::protocol::meta::MetaAnswer;
 use crate::protocol::region::{ReplicaStatus, ViewChange};
+use crate::protocol::split::SplitChange;
 use crate::protocol::{ProcedureRef, RegionRequest, Request, Response};
 use crate::sql::Recovery;
 use crate::task::join_all;
@@ -290,7 +291,7 @@ async fn prepare_adoptions(
 async fn recover_meta(routes: &Routes, survey: &Survey, findings: &Findings, deadline: Deadline) -> Result<()> {
     let meta = &survey.best(RegionId::META).expect("the findings have its survivor").status;
     let (surveyed, findings) = (survey.last_entry(RegionId::META), Some(Box::new(findings.clone())));
-    let request = Request::Force { replica: meta.replica, surveyed, findings };
+    let request = Request::Force { replica: meta.replica, surveyed, findings, split: None };
     routes.replica(RegionId::META, meta.node, request, deadline).await
 }
 
@@ -309,7 +310,8 @@ async fn recover_regions(routes: &Routes, survey: &Survey, findings: &Findings, 
                 Fate::Lost | Fate::Intact => None,
             };
             if let Some((replica, node)) = voter {
-                let force = Request::Force { replica: *replica, surveyed: survey.last_entry(def.id), findings: None };
+                let (surveyed, split) = (survey.last_entry(def.id), SplitChange::after_recovery(&table.schema));
+                let force = Request::Force { replica: *replica, surveyed, findings: None, split };
                 asked.push(routes.replica(def.id, *node, force, deadline));
             }
         }

@@ -102,6 +102,11 @@ impl Survey<'_> {
         let readers = self.readers(region.id.table());
         let probe = |goal| Probe { readers: readers.clone(), goal };
         let mut answer = self.ask(region, probe(goal), deadline).await?;
+        // The table has split since the catalog was read, so the views have more feeders.
+        let roots = || self.roots.iter().filter(|root| root.id.table() == region.id.table()).count();
+        if !readers.is_empty() && answer.state.split_regions.is_some_and(|regions| regions as usize > roots()) {
+            return Err(Error::RegionNotFound { region: region.id });
+        }
         let upto = goal.upto(&answer.state);
         loop {
             // A view was replaced, dropped or has failed. After this error the statement starts again with the new

@@ -173,27 +173,8 @@ impl Fill {
         (self.legs.len() == self.total).then(|| value(&self.legs))
     }
 
-    /// Rows that were read for the leg before it was live, of which all that came is in the view; and about how many
-    /// there are to read.
     fn rows(&self, leg: &LegStatus) -> (u64, u64) {
-        let is_source = |one: &&PositionStatus| {
-            one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder
-        };
-        let is_in_window = |one: &&PositionStatus| leg.upto.is_some() && one.position.upto() == leg.upto;
-        let window = Vec::from_iter(self.positions.iter().filter(is_source).filter(is_in_window));
-        // A batch reports only what was acknowledged before it was sent.
-        let acknowledged = window.iter().map(|one| one.settled).max();
-        let has_all = self.regions.get(&leg.leg.view) == Some(&window.len());
-        let stored = window.iter().map(|one| one.read).min().filter(|_| has_all);
-        let settled = acknowledged.max(stored).unwrap_or_default();
-        let done = leg.read + settled;
-        let left = match (leg.is_live, leg.done) {
-            (true, _) => 0,
-            // Each row has one version at least.
-            (false, None) => leg.rows.saturating_sub(settled),
-            (false, Some(through)) => (leg.sequence.0 - through.0).saturating_sub(settled),
-        };
-        (done, done + left)
+        rows_of_leg(leg, &self.positions, self.regions.get(&leg.leg.view).copied().unwrap_or(usize::MAX))
     }
 
     fn last_error(&self) -> Option<String> {
@@ -447,6 +428,28 @@ impl Frontend {
             ("epoch", false, number(|one| one.epoch)),
         ])
     }
+}
+
+/// The rows that the leg has read before it was live and that all its `targets` have, and about how many there are to read.
+pub(super) fn rows_of_leg(leg: &LegStatus, positions: &[PositionStatus], targets: usize) -> (u64, u64) {
+    let is_source = |one: &&PositionStatus| {
+        one.region.table() == leg.leg.view && one.source.leg == leg.leg.leg && one.source.feeder == leg.feeder
+    };
+    let is_in_window = |one: &&PositionStatus| leg.upto.is_some() && one.position.upto() == leg.upto;
+    let window = Vec::from_iter(positions.iter().filter(is_source).filter(is_in_window));
+    // A batch reports only what was acknowledged before it was sent.
+    let acknowledged = window.iter().map(|one| one.settled).max();
+    let has_all = window.len() == targets;
+    let stored = window.iter().map(|one| one.read).min().filter(|_| has_all);
+    let settled = acknowledged.max(stored).unwrap_or_default();
+    let done = leg.read + settled;
+    let left = match (leg.is_live, leg.done) {
+        (true, _) => 0,
+        // Each row has one version at least.
+        (false, None) => leg.rows.saturating_sub(settled),
+        (false, Some(through)) => (leg.sequence.0 - through.0).saturating_sub(settled),
+    };
+    (done, done + left)
 }
 
 /// The view that serves `name`, if it is ready. An error if it never will be.

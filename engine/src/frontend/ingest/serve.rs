@@ -93,11 +93,22 @@ impl Session {
         alias: &str,
         deadline: Deadline,
     ) -> Result<Vec<Option<FileProgress>>> {
-        let table = self.frontend().routes().table(table, deadline).await?;
-        if table.id != *id {
-            return Err(another_table(&table.name));
+        let mut table = self.frontend().routes().table(table, deadline).await?;
+        loop {
+            if table.id != *id {
+                return Err(another_table(&table.name));
+            }
+            let all =
+                try_join_all(table.regions.iter().map(|region| self.ingested(region, name, alias, deadline))).await?;
+            if all.iter().all(Option::is_none) {
+                return Ok(all);
+            }
+            // After a split, a parent may have pieces that its sibling lacks.
+            table = self.frontend().routes().table_now(&table.name, deadline).await?;
+            if table.regions.len() == all.len() {
+                return Ok(all);
+            }
         }
-        try_join_all(table.regions.iter().map(|region| self.ingested(region, name, alias, deadline))).await
     }
 
     /// The name and the checksum of each file that the table's region `at` remembers.

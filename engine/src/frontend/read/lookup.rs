@@ -24,7 +24,6 @@ use super::snapshot::Snapshot;
 use crate::error::Result;
 use crate::frontend::Frontend;
 use crate::frontend::deadline::Deadline;
-use crate::frontend::write::another_table;
 use crate::sql::lookup::{Arguments, Lookup, Resolved, Selected, Shape};
 use crate::sql::{ParameterTypes, invalid};
 use crate::types::{Condition, Predicate, Schema, Value};
@@ -58,12 +57,9 @@ impl Frontend {
         let Some(lookup) = self.lookup_of(query) else { return Ok(None) };
         let table = match target {
             Some(target) => target.definition().clone(),
-            None => self.routes().table(&lookup.table, deadline).await?,
+            None => snapshot.bind(&lookup.table, self.routes().table(&lookup.table, deadline).await?)?,
         };
         let Some(resolved) = lookup.resolve(&table.schema) else { return Ok(None) };
-        if target.is_none() && !snapshot.reads(&lookup.table, table.id) {
-            return Err(another_table(&lookup.table));
-        }
 
         let (program, arguments) = if resolved.computes() {
             let lifted = Shape::of(&lookup, &resolved, &table.schema, self.planner(), snapshot.now());

@@ -28,7 +28,6 @@ use super::snapshot::Snapshot;
 use crate::catalog;
 use crate::error::{Error, Invalid, Result};
 use crate::frontend::deadline::Deadline;
-use crate::frontend::write::another_table;
 use crate::frontend::{Frontend, Output};
 use crate::options::Options;
 use crate::sql::tree::Tree;
@@ -339,10 +338,7 @@ impl Frontend {
             if self.planner().is_table_function(&name) {
                 continue;
             }
-            let table = self.routes().table(&name, deadline).await?;
-            if !snapshot.reads(&name, table.id) {
-                return Err(another_table(&name));
-            }
+            let table = snapshot.bind(&name, self.routes().table(&name, deadline).await?)?;
             tables.insert(name, Arc::new(RegionTable::new(self.clone(), table, snapshot.clone(), staleness, deadline)));
         }
         Ok(tables)

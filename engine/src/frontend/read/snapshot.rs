@@ -25,8 +25,9 @@ use crate::frontend::Frontend;
 use crate::frontend::cut::{Cut, LastCut, Taking, Wanted};
 use crate::frontend::deadline::Deadline;
 use crate::frontend::route::Routes;
+use crate::frontend::write::another_table;
 use crate::task::try_join_all;
-use crate::types::{RegionId, Sequence, TableId, Timestamp};
+use crate::types::{RegionId, Sequence, Timestamp};
 
 /// The sequences and the time at which a statement reads.
 #[derive(Debug)]
@@ -38,7 +39,7 @@ pub(in crate::frontend) struct Snapshot {
     is_streaming: AtomicBool,
     regions: Mutex<BTreeMap<RegionId, Reading>>,
     /// The table that each name in its queries refers to.
-    tables: Mutex<BTreeMap<String, TableId>>,
+    tables: Mutex<BTreeMap<String, Arc<TableDef>>>,
 }
 
 /// Whether a statement reads at a cut.
@@ -113,11 +114,22 @@ impl Snapshot {
         Snapshot { tables: Mutex::new(tables), cutting, ..Snapshot::as_of(self.now, known) }
     }
 
-    /// Binds `name` to `table`. Returns false if a kept snapshot has bound it to another table.
-    pub(crate) fn reads(&self, name: &str, table: TableId) -> bool {
+    /// Binds `name` to `table`, and returns the definition to read. A kept snapshot has no sequences for the siblings of a
+    /// later split, so it goes on with the regions that it knows. It fails if it has bound the name to another table.
+    pub(crate) fn bind(&self, name: &str, table: Arc<TableDef>) -> Result<Arc<TableDef>> {
         let mut tables = self.tables.lock();
-        let before = tables.insert(name.to_string(), table);
-        !self.is_kept || before.is_none_or(|before| before == table)
+        match tables.get(name).filter(|_| self.is_kept) {
+            Some(before) if before.id != table.id => Err(another_table(name)),
+            Some(before) if before.regions.len() < table.regions.len() => Ok(before.clone()),
+            _ => Ok(tables.entry(name.to_string()).insert_entry(table).get().clone()),
+        }
+    }
+
+    /// The name of the table of `region`, if the snapshot reads it with a schema from before `version`.
+    pub(crate) fn outdated_table(&self, region: RegionId, version: u64) -> Option<String> {
+        let tables = self.tables.lock();
+        let is_outdated = |table: &&Arc<TableDef>| table.id == region.table() && table.schema.version < version;
+        tables.values().find(is_outdated).map(|table| table.name.clone())
     }
 
     /// What `now()` is in the statement.

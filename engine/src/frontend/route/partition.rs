@@ -10,7 +10,7 @@ use arrow::error::ArrowError;
 use crate::catalog::{CompareOp, PartitionExpr, PartitionRule, TableDef};
 use crate::error::{Error, Invalid, Result};
 use crate::sql::partition::compare;
-use crate::types::{ColumnType, Condition, Key, Predicate, RegionId, Schema, Value, encode_key, encode_keys};
+use crate::types::{ColumnType, Condition, Predicate, RegionId, Schema, Value, encode_key, encode_keys, hashed_region};
 
 /// The lists of several hashed columns are combined into at most this many keys.
 const COMBINED_KEYS: usize = 4_096;
@@ -52,13 +52,22 @@ pub fn split(batch: &RecordBatch, table: &TableDef) -> Result<Vec<Share>> {
         .collect()
 }
 
+/// The rows of `batch` that belong to the one region which `table` lists, if there are any.
+pub(crate) fn own_share(batch: &RecordBatch, table: &TableDef) -> Result<Option<Share>> {
+    let number = table.regions[0].id.number();
+    let rows = (0..).zip(assign(batch, table)?).filter_map(|(row, region)| (region == number).then_some(row));
+    let positions = UInt32Array::from_iter_values(rows);
+    let rows = take_record_batch(batch, &positions).map_err(internal)?;
+    Ok((!positions.is_empty()).then_some(Share { region: 0, rows, positions: Some(positions) }))
+}
+
 /// The position of the region of each row.
 fn assign(batch: &RecordBatch, table: &TableDef) -> Result<Vec<u32>> {
     let schema = &table.schema;
     match &table.partition {
         PartitionRule::Hash { columns, regions } => {
             let key: Vec<usize> = columns.iter().map(|name| place(batch, name)).collect::<Result<_>>()?;
-            Ok(encode_keys(batch, &key).iter().map(|key| hash(key, *regions)).collect())
+            Ok(encode_keys(batch, &key).iter().map(|key| hashed_region(&key.0, *regions)).collect())
         }
         PartitionRule::Expressions { columns, expressions } => {
             const NONE: u32 = u32::MAX;
@@ -81,22 +90,6 @@ fn assign(batch: &RecordBatch, table: &TableDef) -> Result<Vec<u32>> {
             Ok(regions)
         }
     }
-}
-
-/// Which of `regions` regions a key belongs to. Stored rows depend on it: it must never change.
-///
-/// FNV-1a, then the finalizer of MurmurHash3, because the low bits of FNV alone depend on few input bits.
-fn hash(key: &Key, regions: u32) -> u32 {
-    let mut hash = key
-        .0
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3));
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xff51_afd7_ed55_8ccd);
-    hash ^= hash >> 33;
-    hash = hash.wrapping_mul(0xc4ce_b9fe_1a85_ec53);
-    hash ^= hash >> 33;
-    (hash % u64::from(regions.max(1))) as u32
 }
 
 /// Where `expr` holds. NULL is less than every value, so there are no NULLs in the answer.
@@ -195,7 +188,7 @@ fn hashed(
 
     let mut by_region: BTreeMap<usize, Vec<Vec<Value>>> = BTreeMap::new();
     for key in keys {
-        by_region.entry(hash(&encode_key(&key, &types), regions) as usize).or_default().push(key);
+        by_region.entry(hashed_region(&encode_key(&key, &types).0, regions) as usize).or_default().push(key);
     }
     Some(by_region)
 }

@@ -430,6 +430,7 @@ fn has_effect(request: &Request) -> bool {
                 | MetaRequest::Join { .. }
                 | MetaRequest::ChangeCluster { .. }
                 | MetaRequest::RepartitionView { .. }
+                | MetaRequest::SplitTable { .. }
         )
     )
 }

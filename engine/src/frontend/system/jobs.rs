@@ -73,13 +73,14 @@ impl Session {
         // The reason is fetched while there is still time for that.
         let last_stretch = Duration::from_millis(self.frontend().options().rpc_timeout_ms.saturating_mul(3));
         let (mut reason, mut has_answer): (Option<String>, bool) = (None, false);
-        // The duplicate of an index that some region has not dropped yet.
+        // The failure of an index or a split that some region has not undone yet.
         let mut failure: Option<Error> = None;
         loop {
             let (is_ready, name) = match what {
                 WaitFor::Cluster => return self.frontend().wait_for_cluster(deadline).await,
                 WaitFor::Source(name) => return self.frontend().wait_for_source(name, deadline).await,
                 WaitFor::View(name) => (self.frontend().is_view_readable(name, deadline).await, name),
+                WaitFor::Table(name) => (Box::pin(self.frontend().has_split(name, &mut failure, deadline)).await, name),
                 WaitFor::Index { name, table } => {
                     (self.frontend().is_index_ready((name, table), &mut failure, deadline).await, table)
                 }
@@ -90,7 +91,9 @@ impl Session {
                 Err(Error::Deadline { .. }) if has_answer => break,
                 Err(err) => return Err(err),
             }
-            if deadline.left() < last_stretch {
+            if deadline.left() < last_stretch && matches!(what, WaitFor::Table(_)) {
+                reason = Box::pin(self.frontend().split_waits_for(name, deadline)).await.or(reason);
+            } else if deadline.left() < last_stretch {
                 let waits = self.frontend().fill_waits(deadline).await;
                 reason = waits.into_iter().find(|wait| wait.name == *name).map(|wait| wait.what).or(reason);
             }
@@ -106,6 +109,7 @@ impl Session {
             WaitFor::Source(_) | WaitFor::Cluster => unreachable!("these have their own loops"),
             WaitFor::View(name) => format!("materialized view {name} to be filled"),
             WaitFor::Index { name, table } => format!("index {name} of {table} to be backfilled"),
+            WaitFor::Table(name) => format!("table {name} to be split"),
         };
         let reason = reason.map(|reason| format!(", which waits for {reason}")).unwrap_or_default();
         Err(Error::Deadline { waiting_for: goal + &reason })
@@ -129,6 +133,7 @@ impl Frontend {
     pub(in crate::frontend) async fn jobs(&self, deadline: Deadline) -> Result<(SchemaRef, RecordBatch)> {
         let mut jobs = self.fill_jobs(deadline).await?;
         jobs.extend(self.index_jobs(deadline).await?);
+        jobs.extend(Box::pin(self.split_jobs(deadline)).await?);
         jobs.sort_by_key(|job| job.id);
 
         let may_wait = |job: &Job| job.state == "filling" || job.state == "ready" && job.lag > Some(0);

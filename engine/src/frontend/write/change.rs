@@ -177,9 +177,12 @@ impl Session {
         let Running { change, open, deadline, .. } = running;
         let mut contention = Contention::new(self.frontend(), running.began);
         let finishing = async {
+            // Once rows are written, only the refused ones may be read again. A split may move both kinds to a sibling.
+            let (mut is_limited, mut outdated) = (resolved.has_subqueries(), None);
             while let Some((region, keys)) = written.refused.pop_first() {
                 let lock = self.prepare(running, &mut contention, &resolved.table, region, &keys).await?;
-                let is_limited = written.regions.contains(&region) || resolved.has_subqueries();
+                is_limited |= written.regions.contains(&region);
+                let regions = resolved.table.regions.len();
                 let only =
                     Candidates { region: Some(region), keys: is_limited.then(|| keys.iter().cloned().collect()) };
                 let attempt = async {
@@ -188,9 +191,14 @@ impl Session {
                 };
                 match Lock::during(lock.as_ref(), attempt.boxed(), deadline).await {
                     Ok(()) => continue,
-                    Err(Error::SchemaChanged { .. }) => {
+                    Err(Error::SchemaChanged { region: changed, version }) => {
                         // It may be any table that the statement reads.
                         self.frontend().routes().forget_tables();
+                        if outdated.replace((changed, version)) == Some((changed, version))
+                            && let Some(name) = snapshot.outdated_table(changed, version)
+                        {
+                            self.check_not_split(&name, snapshot, deadline).await?;
+                        }
                         let again = self.frontend().resolve(change, deadline).await?;
                         if again.table.id != resolved.table.id {
                             return Err(another_table(&change.table));
@@ -202,11 +210,24 @@ impl Session {
                     Err(err) => return Err(err),
                 }
                 written.refused.insert(region, keys);
+                if resolved.table.regions.len() > regions {
+                    written.follow_split(&resolved.table);
+                }
             }
             Ok(())
         };
         let finished = finishing.await;
         (written, finished)
+    }
+
+    /// Fails if the table `name` has split since `snapshot`. Called when a region has twice refused a read at that moment.
+    async fn check_not_split(&self, name: &str, snapshot: &Snapshot, deadline: Deadline) -> Result<()> {
+        let table = self.frontend().routes().table(name, deadline).await?;
+        if snapshot.bind(name, table.clone())?.regions.len() == table.regions.len() {
+            return Ok(());
+        }
+        let message = format!("table {name} was split, and a subquery can no longer read the moment at which it began");
+        Err(Error::Busy { what: message })
     }
 
     /// Waits for the next attempt, after `region` has refused a write of `keys`.

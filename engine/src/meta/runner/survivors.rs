@@ -10,6 +10,7 @@ use crate::catalog::RegionDef;
 use crate::error::{Error, Result};
 use crate::meta::procedure::{Move, Procedure, ProcedureState};
 use crate::protocol::region::ReplicaStatus;
+use crate::protocol::split::SplitChange;
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId};
 
@@ -121,7 +122,10 @@ impl Runner {
             if is_late {
                 self.spread_roster().await;
                 let surveyed = LogId { term: status.term, index: 0 };
-                self.nodes.call(node, Request::Force { replica: member, surveyed, findings: None }, self.call).await?;
+                let split =
+                    self.machine.read(|state| SplitChange::after_recovery(&state.table_by_id(region.table())?.schema));
+                let force = Request::Force { replica: member, surveyed, findings: None, split };
+                self.nodes.call(node, force, self.call).await?;
             }
         }
         Err(Error::Busy { what: format!("replica {outcast} is kept until region {region} is recovered") })

@@ -27,7 +27,8 @@ impl MetaState {
             assert_eq!(*id, procedure.id);
             assert!(procedure.state.open() > 0, "{procedure:?} has nothing to do");
             let of_rows = procedure.state.is_of_rows();
-            let is_indexing = matches!(procedure.state, ProcedureState::Indexing { .. });
+            let is_discarding = procedure.state.split().is_some() && !of_rows;
+            let is_indexing = is_discarding || matches!(procedure.state, ProcedureState::Indexing { .. });
             let of_view = match &procedure.state {
                 ProcedureState::View(work) => Some(&work.doing),
                 _ => None,

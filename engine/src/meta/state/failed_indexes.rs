@@ -18,11 +18,15 @@ impl MetaState {
     }
 
     /// Ends the fill `job` of the index `id` with `error`, and starts to drop the index. If another change of the table
-    /// runs, nothing happens: the region reports its duplicate again.
+    /// runs, nothing happens: the region reports its duplicate again. An earlier undoing becomes a part of this one.
     pub(super) fn fail_index(&mut self, job: ProcedureId, id: IndexId, error: Error) -> Outcome {
         let table = self.tables[&self.procedures[&job].subject.id()].clone();
-        if let Some(by) = self.holder_of_rows(&table) {
-            return self.held(by);
+        let earlier = self.holder_of_rows(&table);
+        if let Some(by) = earlier {
+            if self.failed_indexes.iter().all(|failed| failed.undoing != earlier) {
+                return self.held(by);
+            }
+            self.end(by);
         }
         let failed = self.procedures[&job].reached(Step::Failed);
         let index = table.schema.indexes().iter().find(|index| index.id == id).expect("a drop ends its job");
@@ -36,6 +40,9 @@ impl MetaState {
         self.locks.insert(Lock::Rows(table.id), undoing);
 
         let undoing = Some(undoing);
+        for failed in self.failed_indexes.iter_mut().filter(|failed| earlier.is_some() && failed.undoing == earlier) {
+            failed.undoing = undoing;
+        }
         self.failed_indexes.push(FailedIndex { table: table.id, id, name, job, started_at, error, undoing });
         Outcome::Advanced { reached: vec![failed] }
     }

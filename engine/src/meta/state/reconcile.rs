@@ -7,6 +7,7 @@
 //! The same findings can be applied twice.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::views::Dependants;
 use super::{Lock, MetaState, Started};
@@ -21,6 +22,14 @@ use crate::types::{NodeId, ProcedureId, RegionId, ReplicaId, Schema, SessionId, 
 const SKIPPED_IDS: u32 = 1_000_000;
 
 type Members = BTreeMap<ReplicaId, NodeId>;
+
+/// Regions that the catalog has lost.
+#[derive(Default)]
+pub(super) struct Adopted {
+    pub regions: Vec<RegionDef>,
+    /// The members that stand for lost replicas. They are marked as lost once the catalog has them.
+    pub missing: Vec<ReplicaId>,
+}
 
 impl MetaState {
     /// Applies the findings. Reconciling spares the new replica of each move. A move that only waits to drop its old
@@ -144,7 +153,10 @@ impl MetaState {
             let first_lost_table = self.next.table;
             self.skip_ids();
             self.follow_nodes(findings);
+            self.recover_splits(findings);
             forgotten = self.follow_tables(findings, first_lost_table);
+        } else {
+            self.recover_splits(findings);
         }
 
         for def in Vec::from_iter(self.regions().cloned()) {
@@ -218,18 +230,8 @@ impl MetaState {
         }
         self.locks.remove(&Lock::Name(found.name.clone()));
 
-        let mut table = found.clone();
-        let mut missing = Vec::new();
-        for number in 0..table.partition.regions() {
-            let id = RegionId::new(table.id, number as u32);
-            let mut replicas = findings.regions.get(&id).map(first_voters).unwrap_or_default();
-            if replicas.is_empty() {
-                // A region needs a member. This one never existed, and stands for those that are lost.
-                replicas.extend(self.place_one(findings));
-                missing.extend(replicas.keys().copied());
-            }
-            table.regions.push(RegionDef { id, replicas });
-        }
+        let Adopted { regions, missing } = self.adopt_regions(found.id, 0..found.partition.regions() as u32, findings);
+        let table = TableDef { regions, ..found.clone() };
         let count = table.regions.iter().map(|def| def.replicas.len()).max().unwrap_or(1);
         self.shape.replicas.insert(table.id, count.min(self.active_nodes().count()) as u32);
         if table.schema.version > 1 {
@@ -238,6 +240,21 @@ impl MetaState {
         self.publish(&table);
         self.watch_indexes(table.id);
         missing.into_iter().for_each(|replica| _ = self.lose(replica));
+    }
+
+    /// The regions of `table` with these `numbers`, as the survey has found them.
+    pub(super) fn adopt_regions(&mut self, table: TableId, numbers: Range<u32>, findings: &Findings) -> Adopted {
+        let mut adopted = Adopted::default();
+        for id in numbers.map(|number| RegionId::new(table, number)) {
+            let mut replicas = findings.regions.get(&id).map(first_voters).unwrap_or_default();
+            if replicas.is_empty() {
+                // A region needs a member. This one never existed, and stands for those that are lost.
+                replicas.extend(self.place_one(findings));
+                adopted.missing.extend(replicas.keys().copied());
+            }
+            adopted.regions.push(RegionDef { id, replicas });
+        }
+        adopted
     }
 
     /// Gives the table a schema that some of its regions have from a lost ALTER.
@@ -370,7 +387,7 @@ impl MetaState {
     /// Drops those of `replicas` that no definition of the region has, unless a move drops them already.
     fn drop_unplaced(&mut self, region: RegionId, replicas: Members) {
         let subjects = self.procedures().flat_map(|one| one.subject.regions());
-        let defs = self.regions().chain(subjects).filter(|def| def.id == region);
+        let defs = self.regions().chain(subjects).chain(self.siblings()).filter(|def| def.id == region);
         let mut known: BTreeSet<ReplicaId> = defs.flat_map(|def| def.replicas.keys().copied()).collect();
         known.extend(self.procedures().filter_map(dropped_by_move));
 
@@ -462,7 +479,7 @@ impl MetaState {
         }
     }
 
-    fn running_on_rows(&self, table: TableId) -> Option<(ProcedureId, ProcedureState)> {
+    pub(super) fn running_on_rows(&self, table: TableId) -> Option<(ProcedureId, ProcedureState)> {
         let id = *self.locks.get(&Lock::Rows(table))?;
         Some((id, self.procedures[&id].state.clone()))
     }
@@ -475,7 +492,7 @@ impl MetaState {
     }
 
     /// Ends a procedure early, and answers its statement.
-    fn end_with(&mut self, id: ProcedureId, decision: Result<Decision, Error>) {
+    pub(super) fn end_with(&mut self, id: ProcedureId, decision: Result<Decision, Error>) {
         if let Some(request) = self.procedures[&id].request {
             self.hand_on(request, Started::Decided(decision));
         }

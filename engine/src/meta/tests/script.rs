@@ -475,6 +475,7 @@ fn shown_open(state: &ProcedureState) -> String {
         ProcedureState::Truncating { open } | ProcedureState::Altering { open, .. } => {
             format!("open:{}", regions(open))
         }
+        ProcedureState::Splitting(work) => format!("open:{}{}", regions(&work.open), replicas(&work.open_replicas)),
         ProcedureState::View(work) => format!("open:{}", regions(&work.open)),
         ProcedureState::Making(of)
         | ProcedureState::Joining(of)

@@ -37,6 +37,7 @@ impl Region {
         if let Goal::Pause { cut, lease } = probe.goal {
             self.pauses.begin(cut, lease.min(Duration::from_millis(self.engine.options.rpc_timeout_ms))).await;
         }
+        self.check_not_splitting()?;
         let state = self.begin_probe(probe);
 
         if let Some(upto) = probe.goal.upto(&state).filter(|_| !probe.readers.is_empty())
@@ -127,7 +128,7 @@ impl Region {
             // A new attempt starts from the log, and may send again what the last one had reached.
             let progress = reached.remove(id).filter(|progress| progress.epoch == leg.epoch);
             // A pause does not stop a leg that reads an earlier stage of its own view.
-            let is_paused = leg.is_paused && progress.is_some() && !state.table.is_hidden();
+            let is_paused = leg.is_paused && (progress.is_some() || leg.awaits_parent()) && !state.table.is_hidden();
             let (done, positions) = progress.map(|one| (Some(one.done), one.positions)).unwrap_or_default();
             legs.insert(*id, LegProgress { epoch: leg.epoch, done, positions, is_paused, failed: leg.failed.clone() });
         }
@@ -144,6 +145,7 @@ impl Region {
             has_backlog: state.side.chunks() > 0,
             is_closed: state.side.gate.is_closed,
             error: state.refusal_at(state.side.sequence),
+            split_regions: state.table.schema.split_regions(),
         }
     }
 

@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::handover;
 use super::memory::FillBuffer;
 use super::progress::{ATTEMPTS, LegState, LegStep};
 use crate::catalog::{TableDef, columns};
@@ -134,9 +135,9 @@ impl Region {
         let appends = version.rules.mode() == MergeMode::Append;
         // Rows that are read beyond the limit are read again for the next page. They are at most one batch.
         let batch_rows = limit.rows.min(usize::try_from(self.engine.options.scan_batch_rows).unwrap_or(usize::MAX));
-        let changes = match since {
+        let changes = match since.map(|since| handover::start_of_changes(&version.rules.ranges, since)) {
             None if !with_keys => version.came(&scan, limit, batch_rows).await,
-            _ => version.changes(since, &scan, limit, batch_rows).await,
+            since => version.changes(since, &scan, limit, batch_rows).await,
         };
         let changes = changes.map_err(|err| self.noticed(err))?;
         Ok(LegPage { changes, appends })
@@ -146,24 +147,8 @@ impl Region {
     pub(in crate::region) fn apply_attach(&self, id: LogId, command: Bytes, legs: Vec<u32>, view: &TableDef) -> Bytes {
         let outcome = self.finish(id, command, |state| {
             if !state.side.ended.contains(&view.id) {
-                let rate_limit = view.view.as_ref().and_then(|view| view.rate_limit);
                 for leg in legs {
-                    state.side.legs.entry(LegId { view: view.id, leg }).or_insert_with(|| LegState {
-                        view: Box::new(view.clone()),
-                        epoch: 0,
-                        takeovers: 0,
-                        retries: 0,
-                        round: 0,
-                        rows: 0,
-                        done: None,
-                        upto: None,
-                        is_live: false,
-                        is_paused: view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job()),
-                        rate_limit,
-                        told_by: ProcedureId::default(),
-                        failed: None,
-                        at: Timestamp(0),
-                    });
+                    state.side.legs.entry(LegId { view: view.id, leg }).or_insert_with(|| LegState::new(view.clone()));
                 }
             }
             encode_outcome(&Ok(WriteAnswer { rows: 0, sequence: state.side.sequence }))
@@ -276,7 +261,7 @@ impl Region {
 
 impl State {
     fn step(&mut self, id: LegId, epoch: u64, step: LegStep) -> LegAnswer {
-        let newest = self.side.sequence;
+        let (newest, is_sealed) = (self.side.sequence, self.side.split.is_closed());
         let Some(leg) = self.side.legs.get_mut(&id) else { return LegAnswer::Gone };
         if epoch < leg.epoch || (epoch > leg.epoch && step != LegStep::TakeEpoch) {
             return LegAnswer::Deposed { epoch: leg.epoch };
@@ -292,13 +277,16 @@ impl State {
                 }
                 leg.epoch = epoch;
             }
+            // The sibling starts its own fill of such a leg.
+            LegStep::Round { .. } if is_sealed && leg.pinned().is_none() => {}
             LegStep::Round { done, goes_live, rows, at }
                 if done == leg.round && !leg.is_live && leg.failed.is_none() =>
             {
                 leg.done = leg.upto.or(leg.done);
                 leg.rows += rows;
                 leg.is_live = goes_live && leg.done.is_some();
-                leg.upto = (!leg.is_live).then_some(newest);
+                let stop = leg.done.and_then(|done| handover::next_stop(&self.side.ranges, done));
+                leg.upto = (!leg.is_live).then_some(stop.unwrap_or(newest));
                 leg.round += u64::from(!leg.is_live);
                 leg.at = at;
             }

@@ -11,6 +11,7 @@
 mod backlog;
 pub(super) mod ends;
 pub mod feeder;
+pub(super) mod handover;
 pub(super) mod health;
 pub(crate) mod memory;
 pub mod progress;

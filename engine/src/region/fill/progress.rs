@@ -19,7 +19,8 @@ use crate::types::{FeederLeg, FillPosition, ProcedureId, Sequence, Timestamp};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "Leg")]
 pub struct LegState {
-    /// The view's definition when it was created. Its replicas may have moved since.
+    /// The view's definition when it was created. Its replicas may have moved since. For the copy of a split it is the
+    /// table, with its future rule and only the sibling.
     pub view: Box<TableDef>,
     /// The epoch of the current attempt, or 0 before the first.
     pub epoch: u64,
@@ -50,6 +51,36 @@ pub struct LegState {
 }
 
 impl LegState {
+    /// A leg of `view` that has not begun, with the settings of its definition.
+    pub(in crate::region) fn new(view: TableDef) -> LegState {
+        LegState {
+            epoch: 0,
+            takeovers: 0,
+            retries: 0,
+            round: 0,
+            rows: 0,
+            done: None,
+            upto: None,
+            is_live: false,
+            is_paused: view.schema.sink().is_some_and(|sink| sink.starts_with_paused_job()),
+            rate_limit: view.view.as_ref().and_then(|view| view.rate_limit),
+            told_by: ProcedureId::default(),
+            failed: None,
+            at: Timestamp(0),
+            view: Box::new(view),
+        }
+    }
+
+    /// Whether it copies the rows of a split, and feeds no view.
+    pub fn is_copy(&self) -> bool {
+        self.view.view.is_none()
+    }
+
+    /// Whether it is in a sibling, and waits until the parent's leg has reached the split.
+    pub fn awaits_parent(&self) -> bool {
+        self.round == 0 && self.done.is_some() && !self.is_live
+    }
+
     /// The oldest sequence that must stay readable for the leg. A failed leg pins nothing.
     pub fn pinned(&self) -> Option<Sequence> {
         self.done.or(self.upto).filter(|_| self.failed.is_none())

@@ -128,8 +128,8 @@ impl Shared {
             Request::LentPiece { number, file, offset } => {
                 self.store()?.leased_piece(number, file, offset).boxed().await.map(Response::LentPiece)
             }
-            Request::Force { replica, surveyed, findings } => {
-                self.store()?.recover(replica, surveyed, findings).boxed().await.map(done)
+            Request::Force { replica, surveyed, findings, split } => {
+                self.store()?.recover(replica, surveyed, findings, split).boxed().await.map(done)
             }
 
             // The trash.

@@ -68,6 +68,7 @@ impl RegionServer {
             return Err(Error::NotLeader { region: id, hint: raft.leader });
         }
         self.lease.admit(&group, Duration::ZERO, within / 4).await?;
+        region.until_split_ends(within / 4).await;
         // It may be a late copy of a write that a recovery has lost, and must not replace newer rows.
         if let Some(request) = write.request
             && self.lease.is_fenced(id, request.session)
@@ -249,6 +250,7 @@ impl RegionServer {
         self.led(id)?;
         let (group, region) = self.region(id)?;
         self.admit(&group).await?;
+        region.until_split_ends(within).await;
         // A majority confirms the leader while the legs drain.
         let confirmation = group.begin_read().await?;
         let confirmed = async { if probe.goal.is_confirmed() { confirmation.await } else { Ok(()) } };
@@ -304,6 +306,7 @@ impl RegionServer {
         let (group, region) = self.region(id)?;
         group.read_acknowledged(Duration::ZERO).await?;
         self.admit(&group).await?;
+        region.check_not_splitting()?;
         let moment = region.moment();
         region.check_open().map(|()| moment)
     }
@@ -361,6 +364,7 @@ impl RegionServer {
         }
         if scan.upto.is_none() {
             self.lease.admit(&group, Duration::from_millis(scan.stale_ms.unwrap_or(0)), within / 4).await?;
+            region.until_split_ends(within / 4).await;
         }
         if let (Some(bound), None, false) = (scan.stale_ms, scan.upto, group.leadership().is_leader) {
             let Surroundings { router, events, .. } = &self.context;

@@ -24,6 +24,7 @@ mod recover;
 mod requests;
 mod restore;
 mod scrub;
+mod split;
 mod supervise;
 mod tickets;
 mod trim;

@@ -10,6 +10,7 @@ use crate::error::{Error, Result};
 use crate::meta::{Command, first_doubtful};
 use crate::protocol::inventory::{Inventory, OpenReplica};
 use crate::protocol::meta::{MetaAnswer, MetaRequest};
+use crate::protocol::split::SplitChange;
 use crate::protocol::{Request, Response};
 use crate::types::{LogId, NodeId, RegionId, ReplicaId, SessionId};
 
@@ -50,12 +51,13 @@ impl RegionServer {
         id: ReplicaId,
         surveyed: LogId,
         findings: Option<Box<Findings>>,
+        split: Option<Box<SplitChange>>,
     ) -> Result<()> {
         let replica = self.replica(id)?;
         let mut traces = Traces::default();
         replica.add_traces(&mut traces).await?;
         let first = match (&replica.state, findings) {
-            (State::Region(region), _) => region.first_entries(&traces.feeders.into_keys().collect()),
+            (State::Region(region), _) => region.first_entries(&traces.feeders.into_keys().collect(), split),
             // Meta applies the findings before any statement, which could reuse a lost id.
             (State::Meta(_), Some(findings)) => {
                 let change = ClusterChange::Recovery { findings, seen_roster: self.lease.version() };

@@ -75,6 +75,11 @@ impl RegionServer {
             Indexes => answer(self.indexes(id), Response::Indexes),
             CheckIndex { index, here } => answer(self.check_index(id, index, here), Response::IndexChecked),
 
+            // Splits.
+            Split { change, by } => done(self.split(roles.frontend, id, (change, by), within)),
+            RehearseSplit { by } => done(self.rehearse_split(id, by.procedure, within)),
+            AwaitLeg { leg, sibling } => done(self.await_leg(id, leg, sibling, within / 2)),
+
             // Files, sources and sinks.
             Ingested { name, alias } => answer(self.ingested(id, name, alias), Response::Ingested),
             Intake { upto } => answer(self.intake(id, upto), Response::Intake),

@@ -1,4 +1,4 @@
-//! The statements that change the number of a table's replicas, or of a view's regions.
+//! The statements that change the number of replicas or of regions.
 
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::Parser;
@@ -23,6 +23,34 @@ pub(super) fn set_replicas(name: &str, is_view: bool, changes: &[Written]) -> Re
         }
         [_] => Err(unsupported("UNSET (replicas)", "write SET (replicas = 3)")),
         _ => Err(unsupported("SET (replicas = ..) together with other changes", "use a statement for it alone")),
+    }
+}
+
+/// The statement for `changes`, if they set the number of a table's regions.
+pub(super) fn set_regions(name: &str, changes: &[Written]) -> Result<Option<Statement>> {
+    if !changes.iter().any(|change| matches!(change, Written::SetOption { option, .. } if option == "regions")) {
+        return Ok(None);
+    }
+    let (mut regions, mut rate_limit) = (None, None);
+    for change in changes {
+        let Written::SetOption { option, value: Some(value) } = change else { return Err(not_a_split(changes)) };
+        let given = match option.as_str() {
+            "regions" => &mut regions,
+            "fill_rate_limit" => &mut rate_limit,
+            _ => return Err(not_a_split(changes)),
+        };
+        if given.replace(count(name, option, value)?).is_some() {
+            return Err(Error::invalid(Invalid::Option, format!("table option {option} is given twice")));
+        }
+    }
+    let (name, rate_limit) = (name.to_string(), rate_limit.map(u64::from));
+    Ok(regions.map(|regions| Statement::SplitTable { name, regions, rate_limit }))
+}
+
+fn not_a_split(changes: &[Written]) -> Error {
+    match changes {
+        [_] => unsupported("UNSET (regions)", "regions never merge, so copy the table into a new one"),
+        _ => unsupported("SET (regions = ..) together with other changes", "use a statement for it alone"),
     }
 }
 

@@ -274,6 +274,9 @@ pub(super) fn alter_table(parser: &mut Parser) -> Result<Statement> {
     }
     let name = only_table(parser, &["ADD", "DROP", "RENAME", "ALTER", "MODIFY", "SET", "UNSET"])?;
     let changes = alterations(parser)?;
+    if let Some(split) = super::placement::set_regions(&name, &changes)? {
+        return Ok(split);
+    }
     Ok(super::placement::set_replicas(&name, false, &changes)?
         .unwrap_or(Statement::AlterTable(AlterTable { name, changes })))
 }

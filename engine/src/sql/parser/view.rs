@@ -242,12 +242,14 @@ pub(super) fn wait_for(parser: &mut Parser) -> Result<Statement> {
         WaitFor::Index { name, table }
     } else if parser.peek_keyword(Keyword::MATERIALIZED) {
         WaitFor::View(view_name(parser)?)
+    } else if parser.parse_keyword(Keyword::TABLE) {
+        WaitFor::Table(written_table(&parser.parse_object_name(false).map_err(syntax)?)?)
     } else if source::follows(parser) {
         WaitFor::Source(source::name(parser)?)
     } else if parser.parse_keyword(Keyword::CLUSTER) {
         WaitFor::Cluster
     } else {
-        return Err(expected("MATERIALIZED VIEW, INDEX, SOURCE, SINK or CLUSTER", &parser.peek_token()));
+        return Err(expected("MATERIALIZED VIEW, INDEX, TABLE, SOURCE, SINK or CLUSTER", &parser.peek_token()));
     };
     Ok(Statement::WaitFor { what, timeout: timeout(parser)? })
 }

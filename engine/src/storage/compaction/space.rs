@@ -237,15 +237,17 @@ impl Tree<'_> {
         garbage
     }
 
-    /// An upper bound of the versions that truncations and expiries have hidden since the survey.
+    /// An upper bound of the versions that range tombstones have hidden since the survey.
     fn newly_hidden(&self, assume: Assume) -> Size {
         let hidden = self.rules.ranges.upto(self.oldest);
         if hidden == self.survey.hidden {
             return Size::default();
         }
         let of_file = |file: &&FileMeta| match self.marks(file).and_then(|marks| marks.times.as_ref()) {
-            Some(times) => widest(self.classes(file, assume), times.hidden_by(&hidden)),
-            None => Size::of(file),
+            Some(times) if hidden.shed == self.survey.hidden.shed => {
+                widest(self.classes(file, assume), times.hidden_by(&hidden))
+            }
+            _ => Size::of(file),
         };
         self.files.iter().filter(|file| hidden.may_hide_of(file, self.has_time())).map(of_file).sum()
     }

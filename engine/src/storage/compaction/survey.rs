@@ -22,7 +22,7 @@ use super::widths::{Weighing, Widths, widest};
 use crate::error::Result;
 use crate::storage::FileId;
 use crate::storage::merge::Merge;
-use crate::storage::range::Hidden;
+use crate::storage::range::{Hidden, Moved};
 use crate::storage::rules::Rules;
 use crate::storage::scan::{Left, Retention};
 use crate::storage::sst::{FileMeta, Sst};
@@ -148,6 +148,7 @@ pub(super) struct Marker<'a> {
     rules: &'a Rules,
     horizon: Sequence,
     hidden: Hidden,
+    moved: Option<Moved>,
     tallies: Vec<Tally>,
     row: Row,
 }
@@ -184,7 +185,16 @@ impl<'a> Marker<'a> {
         let bits = || BooleanBufferBuilder::new(0);
         let tally = |_| Tally { kept: bits(), folded: bits(), held: BTreeMap::new(), times: None };
         let tallies = files.iter().map(tally).collect();
-        Marker { files, damaged, rules, horizon, hidden, tallies, row: Row::default() }
+        Marker {
+            files,
+            damaged,
+            rules,
+            horizon,
+            hidden,
+            moved: hidden.moved(&rules.schema),
+            tallies,
+            row: Row::default(),
+        }
     }
 
     /// The files to read, by their positions. No two groups share a row. The other files have no dead version.
@@ -200,7 +210,7 @@ impl<'a> Marker<'a> {
     /// Marks the next version of the file at position `file`.
     pub(crate) fn see(&mut self, file: usize, key: &Key, sequence: Sequence, op: Op) {
         let time = self.rules.schema.time_index().and_then(|_| key.time());
-        if self.hidden.hides(sequence, time) {
+        if self.hidden.hides(sequence, time) || self.moved.as_ref().is_some_and(|moved| moved.has(key, sequence)) {
             return self.tallies[file].kept.append(false);
         }
         let is_kept =

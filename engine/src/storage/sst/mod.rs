@@ -65,7 +65,8 @@ pub struct FileMeta {
     pub level: u8,
     /// CRC-32 of all its bytes.
     pub checksum: u32,
-    /// The version of the schema that it was written with.
+    /// The version of the schema that it was written with. If it may have rows that a split has moved, this is the last
+    /// version before that split.
     pub schema_version: u64,
     /// Length of the file's footer (Parquet's offset index and metadata, its length, magic).
     pub footer_bytes: u32,

@@ -1,12 +1,12 @@
-//! What the versions of a row come to, in each merge mode and across truncations and expiries, against the shortest
-//! model: the list of all that was written, read from the end.
+//! What the versions of a row come to, in each merge mode and across truncations, expiries and splits, against
+//! the shortest model: the list of all that was written, read from the end.
 
 use std::cmp::Reverse;
 
 use super::*;
 use crate::storage::changes::ChangePage;
-use crate::storage::range::RangeTombstones;
-use crate::types::{MergeMode, TableOptions};
+use crate::storage::range::{RangeTombstones, Shed};
+use crate::types::{MergeMode, TableOptions, hashed_region};
 
 #[derive(Clone, Debug)]
 pub(super) enum Step {
@@ -14,6 +14,8 @@ pub(super) enum Step {
     Truncate,
     /// Rows of a time before this expire.
     Expire(i64),
+    /// The regions double, and this one keeps the rows of this host.
+    Split(usize),
     Freeze,
     Flush,
     /// Which files, and up to where of what is flushed.
@@ -36,6 +38,7 @@ fn steps(mode: MergeMode) -> impl Strategy<Value = Vec<Step>> {
             8 => rows.prop_map(Step::Write),
             1 => Just(Step::Truncate),
             1 => (0..TIMES + 1).prop_map(Step::Expire),
+            u32::from(mode == MergeMode::LastRow) => (0..HOSTS.len()).prop_map(Step::Split),
             1 => Just(Step::Freeze),
             4 => Just(Step::Flush),
             3 => (any::<u16>(), any::<Index>()).prop_map(|(files, upto)| Step::Compact(files, upto)),
@@ -57,6 +60,7 @@ pub(super) struct History {
     writes: Vec<(Sequence, usize, Fields)>,
     truncated: Vec<Sequence>,
     expired: Vec<(Sequence, i64)>,
+    sheds: Vec<Shed>,
 }
 
 /// A row, its version and key.
@@ -68,6 +72,10 @@ impl History {
             let time = number as i64 % TIMES;
             self.truncated.iter().any(|at| *at <= upto && sequence < *at)
                 || self.expired.iter().any(|(at, before)| *at <= upto && sequence < *at && time < *before)
+                || self
+                    .sheds
+                    .iter()
+                    .any(|shed| (sequence..=upto).contains(&shed.at) && region_of(number, shed.regions) != shed.region)
         };
         let mut rows = Vec::new();
         for number in 0..HOSTS.len() * TIMES as usize {
@@ -118,6 +126,10 @@ impl History {
     }
 }
 
+fn region_of(number: usize, regions: u32) -> u32 {
+    hashed_region(&encode_key(&[key_cells(number).0], &[ColumnType::String]).0, regions)
+}
+
 /// Carries out the steps; all sequences from the horizon of the last compaction on stay readable.
 pub(super) fn build(
     disk: &MemoryDisk,
@@ -137,7 +149,7 @@ pub(super) fn build(
     };
     let mut version = Version::new(at(Sequence(0), &ranges), [], Sequence(0), 1);
     let (writes, truncated, expired) = (Vec::new(), Vec::new(), Vec::new());
-    let mut history = History { mode, appends_after, writes, truncated, expired };
+    let mut history = History { mode, appends_after, writes, truncated, expired, sheds: Vec::new() };
     let (mut last, mut files) = (Sequence(0), 0);
     for step in steps {
         match step {
@@ -165,6 +177,21 @@ pub(super) fn build(
                 version = version.with_rules(rules(&ranges));
             }
             Step::Expire(_) => {}
+            Step::Split(host) => {
+                let (before, number) = (history.sheds.last().copied(), host * TIMES as usize);
+                if before.is_none_or(|shed| region_of(number, shed.regions) == shed.region) {
+                    last.0 += 1;
+                    let (regions, after) = before.map_or((2, schema.version), |shed| (2 * shed.regions, shed.version));
+                    history.sheds.push(Shed {
+                        at: last,
+                        version: after + 1,
+                        regions,
+                        region: region_of(number, regions),
+                    });
+                    ranges.sheds.clone_from(&history.sheds);
+                    version = version.with_rules(rules(&ranges));
+                }
+            }
             Step::Freeze => version = version.with_frozen(),
             Step::Flush => {
                 version = version.with_frozen();

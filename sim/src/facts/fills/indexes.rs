@@ -7,7 +7,7 @@ use engine::region::index::Chunk;
 use engine::types::{Key, Position, RegionId, ReplicaId, Sequence};
 
 use super::course::{Attempt, Batch, Course, Setback};
-use super::{Fill, FillId, Fills, Scene, Subject, round};
+use super::{Fill, FillId, Fills, Object, Scene, Subject, round};
 use crate::facts::log::Entry;
 
 impl Fills {
@@ -40,7 +40,7 @@ impl Fills {
             let fill = Fill {
                 name: index.name.clone(),
                 own_name: index.name.clone(),
-                object: (source.table(), Some(index.id)),
+                object: Object::Index(source.table(), index.id),
                 batch_rows: index.rate_limit.map_or(rows, |rate| rate.min(rows)),
                 window: 1,
                 course,

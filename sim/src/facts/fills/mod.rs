@@ -43,13 +43,26 @@ pub(crate) struct FillId {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Subject {
+    /// The copy of a split is such a leg too. Its view is the table.
     View(LegId),
     Index(IndexId),
 }
 
-/// Identifies the view or index that a fill builds: the id of the view's first stage, or the ids of the table and the
-/// index. All fills of one view or index share it.
-pub(crate) type Object = (TableId, Option<IndexId>);
+/// What a fill builds. All fills of one view, index or split share it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Object {
+    /// By its first stage.
+    View(TableId),
+    Index(TableId, IndexId),
+    /// The siblings of a table, by the leg of their copy.
+    Split(LegId),
+}
+
+impl Default for Object {
+    fn default() -> Object {
+        Object::View(TableId::default())
+    }
+}
 
 /// A fill that an input has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -312,6 +325,10 @@ impl Fills {
         self.iter().filter(move |(_, fill)| fill.object == object)
     }
 
+    pub(super) fn forget_links_to(&mut self, destination: RegionId) {
+        self.links.retain(|(_, other), _| *other != destination);
+    }
+
     pub(crate) fn link(&self, source: RegionId, destination: RegionId) -> Option<&Link> {
         self.links.get(&(source, destination))
     }
@@ -421,7 +438,7 @@ impl Fill {
     /// Whether the source has a write after the start of the first round.
     fn meets_a_write(&self, rows: &Rows, source: RegionId) -> bool {
         let (Some(region), Some(first)) = (rows.region(source), self.course.rounds.first()) else { return false };
-        region.written(first.upto, region.sequence()).next().is_some()
+        region.changed_since(first.upto).next().is_some()
     }
 
     /// Records a stored batch, and a takeover if it is the first of a new attempt. Ignores a batch that covers no row
@@ -446,6 +463,9 @@ fn round(scene: &Scene<'_>, source: RegionId, since: Option<Sequence>, upto: Seq
     let Some((region, schema)) = scene.rows.region(source).and_then(|region| Some((region, region.newest()?))) else {
         return Round { begun: scene.at, upto, rows: Vec::new() };
     };
+    // The rows that a split has moved are no change.
+    let is_split = |since: Sequence| region.splits.sheds.iter().any(|shed| shed.after == since && since < upto);
+    let since = since.map(|since| Sequence(since.0 + u64::from(is_split(since))));
     let changes = region.slice(&Frontier { since, within: None }, &Frontier { since: Some(upto), within: None });
     let shown = changes.into_iter().filter(|change| is_shown(schema, &change.row));
     let mut rows: Vec<(Key, Sequence)> = shown.map(|change| (change.key, change.sequence)).collect();

@@ -9,7 +9,7 @@ use engine::region::fill::progress::LegState;
 use engine::types::{FeederLeg, LegId, RegionId};
 
 use super::course::{Attempt, Batch, Course};
-use super::{EPOCH_ATTEMPTS, Fill, FillId, Fills, Resent, Scene, Subject, round};
+use super::{EPOCH_ATTEMPTS, Fill, FillId, Fills, Object, Resent, Scene, Subject, round};
 use crate::facts::log::Entry;
 
 impl FillId {
@@ -30,7 +30,11 @@ impl Fills {
         let Ok(LegAnswer::Leg(now)) = decode_answer(&entry.outcome) else { return None };
         let id = FillId { subject: Subject::View(leg), source: entry.region };
         if !self.all.contains_key(&id) {
-            self.all.insert(id, self.new_view(scene, &now));
+            // A leg that a sibling has inherited from a running fill has no rounds.
+            if now.round == 0 && now.done.is_some() {
+                return None;
+            }
+            self.all.insert(id, self.new_view(scene, leg, &now));
         }
         let fill = self.get_mut(id);
 
@@ -117,15 +121,15 @@ impl Fills {
         }
     }
 
-    fn new_view(&self, scene: &Scene<'_>, leg: &LegState) -> Fill {
+    fn new_view(&self, scene: &Scene<'_>, id: LegId, leg: &LegState) -> Fill {
         let def = leg.view.view.as_ref();
         let rows = def.and_then(|def| def.chunk_rows).unwrap_or(self.options.fill_chunk_rows);
         let destinations = leg.view.regions.iter().map(|region| region.id).collect();
         Fill {
             name: leg.view.public_name().to_string(),
             own_name: leg.view.name.clone(),
-            object: (scene.rows.stages(&leg.view)[0].id, None),
-            batch_rows: def.and_then(|def| def.rate_limit).map_or(rows, |rate| rate.min(rows)),
+            object: if leg.is_copy() { Object::Split(id) } else { Object::View(scene.rows.stages(&leg.view)[0].id) },
+            batch_rows: def.map_or(leg.rate_limit, |def| def.rate_limit).map_or(rows, |rate| rate.min(rows)),
             window: self.options.fill_window,
             course: Course { destinations, ..Course::default() },
             begun: scene.at,

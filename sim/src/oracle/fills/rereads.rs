@@ -111,7 +111,7 @@ impl Rereads {
                     Some((known, view)) => {
                         let source = FeederLeg { leg: leg.leg, feeder: page.region };
                         let stored =
-                            view.regions.iter().map(|region| Place::of(fills.frontier(region.id, source), upto));
+                            view.regions.iter().map(|region| Place::of(fills.frontier(model, region.id, source), upto));
                         let stored = stored.min().unwrap_or(Place::Start);
                         let (rows, bound) = self.follow_leg(view, leg, (since, upto), known.is_live, &stored, page);
                         self.conclude(rows, bound, page, || {

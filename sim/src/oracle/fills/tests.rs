@@ -383,7 +383,7 @@ fn a_leg_that_stays_or_is_missing_is_seen_at_calm() {
         at: Timestamp(0),
     };
     let mut judge = |views: &[TableDef], leader: &[LegStatus]| {
-        let judged = log.oracle.judge_residue(&log.model, views.iter(), FEEDER, leader);
+        let judged = log.oracle.judge_residue(&log.model, views.iter(), None, FEEDER, leader);
         judged.map_err(|violation| violation.signature)
     };
     judge(&[view()], &[status(&now)]).unwrap();
@@ -437,9 +437,9 @@ fn a_window_that_ends_in_the_future_is_seen() {
 fn a_destination_in_the_middle_of_a_window_has_two_sequences() {
     let mut log = Log::begun(1);
     log.batch(1, at(0), within(3, "b"), taken(within(3, "b"))).unwrap();
-    let frontier = log.oracle.frontier(PLACE, source());
+    let frontier = log.oracle.frontier(&log.model, PLACE, source());
     assert_eq!(frontier, Frontier { since: None, within: within(3, "b").within });
     log.oracle.regions.get_mut(&FEEDER).unwrap().done.insert(LegId { view: PLACE.table(), leg: 0 }, Sequence(3));
-    let frontier = log.oracle.frontier(PLACE, source());
+    let frontier = log.oracle.frontier(&log.model, PLACE, source());
     assert_eq!(frontier, Frontier { since: Some(Sequence(3)), within: None });
 }

@@ -52,8 +52,8 @@ impl Sink {
         let id = |name: &str| schema.column(name).map(|(_, column)| column.id);
         let (part, key) = (id(columns::PART), Vec::from_iter(self.def.key.iter().filter_map(|name| id(name))));
         let mut rows: BTreeMap<Key, Vec<_>> = BTreeMap::new();
-        for def in &model.table(*feeder)?.regions {
-            let Some(region) = model.region(def.id) else { continue };
+        let table = model.table(*feeder)?;
+        for region in table.regions.iter().filter_map(|def| model.region(def.id)) {
             let now = region.newest().unwrap_or(schema).columns();
             if !schema
                 .columns()
@@ -62,13 +62,16 @@ impl Sink {
             {
                 return None;
             }
-            region.each_visible(cut.get(&def.id).copied().unwrap_or(region.sequence()), &mut |_, row| {
-                if part.is_none_or(|part| row[&part] == Value::UInt(0)) {
-                    let cells = schema.visible_columns().map(|column| as_sent(&row[&column.id])).collect();
-                    rows.entry(key.iter().map(|id| as_key(&row[id])).collect()).or_default().push(cells);
-                }
-            });
         }
+        // A cut from before a split lacks the sibling.
+        let is_later = |region: RegionId| !cut.is_empty() && model.birth(region).is_some();
+        let lacking = |region: RegionId| if is_later(region) { Sequence(0) } else { model.sequence(region) };
+        model.each_row(table, &|region| cut.get(&region).copied().unwrap_or_else(|| lacking(region)), &mut |_, row| {
+            if part.is_none_or(|part| row[&part] == Value::UInt(0)) {
+                let cells = schema.visible_columns().map(|column| as_sent(&row[&column.id])).collect();
+                rows.entry(key.iter().map(|id| as_key(&row[id])).collect()).or_default().push(cells);
+            }
+        });
         Some(Expected { sequence, rows })
     }
 }

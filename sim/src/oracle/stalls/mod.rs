@@ -77,7 +77,7 @@ pub(crate) struct Stalls {
     tracker: Tracker,
     upkeep: Steps,
     statements: Statements,
-    /// The views, and the tables of the indexes, that have had a rate limit.
+    /// The views, and the tables of the indexes and splits, that have had a rate limit.
     limited: BTreeSet<TableId>,
     /// The work of the last sample.
     owed: BTreeSet<Work>,
@@ -391,5 +391,6 @@ impl Stalls {
         let tables =
             scene.meta.tables().filter(|table| table.schema.indexes().iter().any(|one| one.rate_limit.is_some()));
         self.limited.extend(views.chain(tables).map(|table| table.id));
+        self.limited.extend(scene.meta.splits().iter().filter(|(_, job)| job.rate_limit.is_some()).map(|(id, _)| *id));
     }
 }

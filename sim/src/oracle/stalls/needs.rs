@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use engine::catalog::TableDef;
+use engine::meta::split::Stage;
 use engine::meta::view::{View, ViewState};
 use engine::types::{LegId, NodeId, RegionId, ReplicaId, TableId};
 
@@ -18,6 +19,7 @@ use super::health::{Cause, Excuse, Health, Part, latest};
 use super::statements::{Class, Statement};
 use super::work::{Scene, Work};
 use super::{SAMPLE_PERIOD, Stalls};
+use crate::facts::rows::RegionModel;
 use crate::oracle::fills::legs_of;
 
 /// The commits that one step may wait for, with those of other work in its regions.
@@ -127,6 +129,17 @@ impl Stalls {
                 // Meta polls the regions, and tries one replica after another.
                 needs.allowance += timers.retry;
             }
+            Work::Split(id) => {
+                // It creates replicas, and a lasting fault of their nodes ends it.
+                needs.has_all_machines = true;
+                needs.regions.insert(RegionId::META);
+                needs.parts.push(Part::Writes(id));
+                table(id).into_iter().for_each(|table| needs.add_table(table));
+                self.add_siblings(scene, id, &mut needs);
+                let is_pinned = |region: &RegionId| scene.model.region(*region).is_some_and(RegionModel::has_named_pin);
+                needs.wait_if(needs.regions.iter().any(is_pinned), Cause::Hold);
+                needs.allowance += step * needs.regions.len() as u32 + timers.retry + self.page_time(id);
+            }
             Work::Source(id, _) => {
                 // Its leader asks meta for the other regions.
                 needs.regions.insert(RegionId::META);
@@ -170,6 +183,14 @@ impl Stalls {
         needs.parts.extend([Part::Reader(leg.view, feeder), Part::Writes(leg.view)]);
         scene.model.table(leg.view).into_iter().for_each(|view| needs.add_table(view));
         needs.wait_if(view_of(scene, leg.view).is_some_and(|view| view.is_paused), Cause::Pause);
+        if leg.view == feeder.table() {
+            self.add_siblings(scene, leg.view, needs);
+        }
+        // A leg starts no round during a seal, and an inherited one asks its parent.
+        needs.wait_if(is_sealed(scene, feeder.table()), Cause::OtherWork);
+        needs
+            .regions
+            .extend(scene.model.birth(feeder).filter(|_| matches!(work, Work::Round(..))).map(|birth| birth.parent));
         needs.wait_if(is_changing(scene, leg.view) || self.tracker.failed.contains(&feeder.table()), Cause::OtherWork);
         if matches!(work, Work::Round(..)) {
             needs.allowance += self.page_time(leg.view);
@@ -183,6 +204,12 @@ impl Stalls {
         let is_held = holds.any(|(upto, at)| done >= Some(*upto) && scene.now < *at + timers.statement);
         needs.wait_if(is_held || self.statements.may_freeze_views(scene.now, timers.statement), Cause::Hold);
         needs.allowance += timers.advance;
+    }
+
+    fn add_siblings(&self, scene: Scene<'_>, table: TableId, needs: &mut Needs) {
+        let Some((_, work)) = scene.meta.running_split(table) else { return };
+        needs.regions.extend(work.siblings.iter().map(|def| def.id));
+        needs.wait_if(work.is_paused, Cause::Pause);
     }
 
     fn add_statement(&self, scene: Scene<'_>, statement: &Statement, needs: &mut Needs) {
@@ -231,6 +258,7 @@ impl Stalls {
                 }
                 let has_open_index = |table: &&TableDef| table.indexes.values().any(|index| !index.is_ready);
                 needs.wait_if(tables.iter().any(has_open_index), Cause::OtherWork);
+                needs.wait_if(scene.meta.siblings().next().is_some(), Cause::OtherWork);
                 // WAIT FOR also waits for the switch to a successor, which has its own clock.
                 needs.wait_if(tables.iter().any(|table| scene.meta.successor(table.id).is_some()), Cause::OtherWork);
                 self.add_tables(scene, tables, needs);
@@ -330,5 +358,16 @@ fn is_level_with_its_topic(scene: Scene<'_>, table: &TableDef) -> bool {
 /// Whether a procedure alters, controls or drops the table. It may need nodes that the work itself does not need.
 fn is_changing(scene: Scene<'_>, table: TableId) -> bool {
     let mut own = scene.meta.procedures().filter(|one| one.subject.id() == table && one.state.moves().is_none());
-    own.any(|one| !["fill_view", "create_index"].contains(&one.kind()))
+    own.any(|one| !["fill_view", "create_index", "split_table"].contains(&one.kind())) || is_sealed(scene, table)
+}
+
+/// Whether a split may have closed a region of the table. A seal that has timed out ends in the step of the settings.
+fn is_sealed(scene: Scene<'_>, table: TableId) -> bool {
+    let mut own = scene.meta.procedures().filter(|one| one.subject.id() == table);
+    scene.meta.splits().get(&table).is_some_and(|job| {
+        own.any(|one| match one.state.split() {
+            Some(work) => work.stage == Stage::Sealing || work.stage == Stage::Attaching && work.timeouts > 0,
+            None => one.id == job.id,
+        })
+    })
 }

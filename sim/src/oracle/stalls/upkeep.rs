@@ -165,6 +165,11 @@ impl Steps {
                 self.terms.entry(region).or_default().1 = 0;
                 vec![Upkeep::Election(region)]
             }
+            // A sibling may have the id of a discarded one.
+            Event::ReplicaCreated { region, .. } if scene.model.log.last(region).is_none() => {
+                self.terms.remove(&region);
+                Vec::new()
+            }
             Event::VoteSaved { replica, vote } => {
                 let Some(region) = scene.model.replicas.get(replica).region else { return Vec::new() };
                 let (term, attempts) = self.terms.entry(region).or_default();

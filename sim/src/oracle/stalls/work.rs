@@ -3,6 +3,7 @@
 //! | Work | Is owed while |
 //! |---|---|
 //! | A fill, and a view's backlog | The view or index is not ready. |
+//! | The copy of a split | The split is not committed. |
 //! | A ready view, a source or a sink | It is behind its feeder or its topic. |
 //! | A statement | Its client waits. |
 
@@ -25,7 +26,7 @@ use crate::facts::rows::unique::Check;
 use crate::facts::{Input, Model};
 use crate::oracle::fills::legs_of;
 use crate::oracle::sinks::Sinks;
-use crate::oracle::{FillOracle, SourceOracle, ViewOracle};
+use crate::oracle::{FillOracle, SourceOracle, ViewOracle, copy_of};
 
 /// Work that others wait for comes first, so that a failure names the cause of a stall.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -39,6 +40,8 @@ pub(super) enum Work {
     Indexes(RegionId),
     /// Meta's steps before and after the rounds of a view, or the backfill of an index.
     Ready(TableId, Option<IndexId>),
+    /// Meta's steps before and after the rounds of a copy.
+    Split(TableId),
     /// A live leg that is behind a region of its feeder.
     Follow(LegId, RegionId),
     /// A partition with messages that a source has not stored.
@@ -77,9 +80,9 @@ pub(super) struct Tracker {
 }
 
 impl Work {
-    /// Whether it is a part of the fill of a view or an index.
+    /// Whether it is a part of the fill of a view, an index or a sibling.
     pub(crate) fn is_of_a_fill(self) -> bool {
-        matches!(self, Work::Backlog(_) | Work::Round(..) | Work::Indexes(_) | Work::Ready(..))
+        matches!(self, Work::Backlog(_) | Work::Round(..) | Work::Indexes(_) | Work::Ready(..) | Work::Split(_))
     }
 
     /// The view that a leg sends its batches to.
@@ -100,6 +103,7 @@ impl Tracker {
         }
         for table in scene.meta.tables() {
             add_work_of_indexes(scene, table, &mut owed);
+            add_work_of_split(scene, table, &mut owed);
             owed.extend(scene.sources.unread_partitions(table).map(|partition| Work::Source(table.id, partition)));
         }
         owed
@@ -113,8 +117,8 @@ impl Tracker {
                 None => {}
                 Some(false) => {
                     is_filled = false;
-                    // A leg waits for the fill of its feeder.
-                    if !scene.fills.is_filled(feeder) {
+                    // A leg waits for the fill of its feeder, or for the leg of its parent.
+                    if !scene.fills.is_filled(feeder) && !scene.fills.awaits_parent(scene.model, leg, feeder) {
                         owed.push(Work::Round(leg, feeder));
                     }
                 }
@@ -198,8 +202,12 @@ impl Tracker {
         match entry.command() {
             Some(Command::Leg { leg, step: LegStep::Round { .. }, .. }) => vec![Work::Round(*leg, region)],
             Some(Command::Leg { leg, step: LegStep::Fail { .. }, .. }) => {
-                self.failed.insert(leg.view);
+                self.failed.extend(Some(leg.view).filter(|view| *view != region.table()));
                 Vec::new()
+            }
+            Some(Command::Split { .. }) => {
+                let step = scene.model.region(region).and_then(|rows| rows.splits.steps.get(&entry.id.index));
+                Vec::from_iter(step.map(|_| Work::Split(region.table())))
             }
             Some(Command::Absorb(_)) => Vec::from_iter(step_of_batch(scene, entry)),
             Some(Command::Advance { legs, .. }) => {
@@ -226,6 +234,16 @@ impl Tracker {
         let changed = positions.filter(|(work, position)| self.positions.insert(*work, *position) != Some(*position));
         changed.map(|(work, _)| work).collect()
     }
+}
+
+fn add_work_of_split(scene: Scene<'_>, table: &TableDef, owed: &mut Vec<Work>) {
+    let Some(copy) = copy_of(scene.meta, table.id) else { return };
+    let parents = table.regions.iter().map(|def| def.id);
+    let open = Vec::from_iter(parents.filter(|parent| scene.fills.is_live(copy, *parent) == Some(false)));
+    if open.is_empty() {
+        owed.push(Work::Split(table.id));
+    }
+    owed.extend(open.into_iter().map(|parent| Work::Round(copy, parent)));
 }
 
 fn add_work_of_indexes(scene: Scene<'_>, table: &TableDef, owed: &mut Vec<Work>) {

@@ -16,6 +16,8 @@ pub(super) struct Choice {
     pub scan: Option<usize>,
     pub region: RegionId,
     pub is_view: bool,
+    /// A split has made it. A cut from before that lacks it.
+    pub is_sibling: bool,
     pub states: Vec<Sequence>,
 }
 
@@ -85,7 +87,11 @@ pub(super) fn at_one_moment(choices: &[Choice], cuts: &[&Cut], history: &History
 fn at_cuts(choices: &[Choice], cuts: &[&Cut], of_view: fn(&Choice) -> Sequence) -> Vec<States> {
     let mut all: Vec<States> = Vec::new();
     for cut in cuts.iter().filter(|cut| choices.iter().any(|choice| cut.contains_key(&choice.region))) {
-        let unread = |choice: &Choice| if choice.is_view { of_view(choice) } else { newest(choice) };
+        let unread = |choice: &Choice| match choice {
+            Choice { is_view: true, .. } => of_view(choice),
+            Choice { is_sibling: true, .. } => Sequence(0),
+            _ => newest(choice),
+        };
         let states =
             Vec::from_iter(choices.iter().map(|one| cut.get(&one.region).copied().unwrap_or_else(|| unread(one))));
         if !all.contains(&states) {

@@ -77,6 +77,11 @@ impl History {
         }
     }
 
+    pub(super) fn forget(&mut self, region: RegionId) {
+        self.states.remove(&region);
+        self.shown.remove(&region);
+    }
+
     pub(super) fn newest(&self, region: RegionId) -> Sequence {
         self.states.get(&region).and_then(|states| states.last()).map_or(Sequence(0), |(_, sequence)| *sequence)
     }

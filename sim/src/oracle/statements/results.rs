@@ -230,16 +230,13 @@ impl<'a> Comparison<'a> {
         // Its input is the versions that it replaced, and the rows that no statement touched meanwhile.
         let mut target: Vec<Row> = versions.iter().filter_map(|version| version.replaced.clone()).collect();
         let own: BTreeSet<&Key> = versions.iter().map(|version| version.key).collect();
-        let mut is_alone = true;
-        for (id, region) in self.regions(table) {
-            let first = self.history.between(id, self.since, self.since)[0];
-            let touched: Vec<&Key> = region.written(first, region.sequence()).collect();
-            let touched_keys: BTreeSet<&Key> = touched.iter().copied().collect();
-            is_alone &= touched.len() == touched_keys.len() && touched_keys.is_subset(&own);
-            if self.is_complete {
-                let untouched = region.visible(region.sequence()).filter(|(key, ..)| !touched_keys.contains(key));
-                target.extend(untouched.map(|(_, _, row)| row));
-            }
+        let since = |id: RegionId| self.history.between(id, self.since, self.since)[0];
+        let touched = Vec::from_iter(self.regions(table).flat_map(|(id, region)| region.changed_since(since(id))));
+        let touched_keys = BTreeSet::from_iter(touched.iter().copied());
+        let is_alone = touched.len() == touched_keys.len() && touched_keys.is_subset(&own);
+        if self.is_complete {
+            let untouched = self.scene.model.rows(table).into_iter().filter(|(key, _)| !touched_keys.contains(key));
+            target.extend(untouched.map(|(_, row)| row));
         }
 
         let (query, given) = query_of(change, schema).ok_or(Skip::Uncomputable)?;
@@ -301,7 +298,8 @@ impl<'a> Comparison<'a> {
             for (region, _) in self.regions(tables[name]) {
                 if !choices.iter().any(|choice| (choice.scan, choice.region) == (scan, region)) {
                     let states = self.history.between(region, self.since, until);
-                    choices.push(Choice { scan, region, is_view: tables[name].view.is_some(), states });
+                    let (is_view, is_sibling) = (tables[name].view.is_some(), self.scene.model.birth(region).is_some());
+                    choices.push(Choice { scan, region, is_view, is_sibling, states });
                 }
             }
         }
@@ -321,8 +319,11 @@ impl<'a> Comparison<'a> {
                 _ => {
                     let table = tables[name];
                     let scan = self.is_stale.then_some(scan);
-                    let rows = self.regions(table).flat_map(|(id, region)| region.visible(chosen[&(scan, id)]));
-                    rows.map(|(_, _, row)| row).filter(|row| is_shown(&table.schema, row)).collect()
+                    let mut rows = Vec::new();
+                    let state = |id: RegionId| chosen.get(&(scan, id)).copied().unwrap_or_default();
+                    let mut add = |_: &Key, row: &Row| rows.extend(is_shown(&table.schema, row).then(|| row.clone()));
+                    self.scene.model.each_row(table, &state, &mut add);
+                    rows
                 }
             };
             prepared.scans().iter().enumerate().map(rows_of).collect()

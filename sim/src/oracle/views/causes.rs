@@ -123,7 +123,7 @@ impl ViewOracle {
         view.regions.iter().any(|region| {
             let frontier = |source: FeederLeg, end| match source.feeder == feeder {
                 true => Frontier { since: Some(end), within: None },
-                false => fills.frontier(region.id, source),
+                false => fills.frontier(model, region.id, source),
             };
             let ends = fills.ends_from(feeder, since.unwrap_or_default());
             let states = ends.map(|end| all.iter().map(|source| (*source, frontier(*source, end))).collect());
@@ -171,7 +171,7 @@ impl ViewOracle {
             Some(batch) if batch.source == source => {
                 (source, Frontier { since: batch.to.done, within: batch.to.within.clone() })
             }
-            _ => (source, fills.frontier(region, source)),
+            _ => (source, fills.frontier(model, region, source)),
         });
         if self.has_fatal_error(model, view, region, std::iter::once(frontiers.collect())) {
             self.causes.own.insert(view.id);

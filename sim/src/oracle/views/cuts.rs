@@ -34,6 +34,9 @@ impl ViewOracle {
             let mut part = Cut::new();
             for region in tables.flat_map(|table| &table.regions) {
                 let Some(sequence) = cut.get(&region.id) else {
+                    if !model.is_born(region.id, &|id| cut.get(&id).copied().unwrap_or_default()) {
+                        continue;
+                    }
                     return fail(
                         NAME,
                         "a cut lacks a region",

@@ -52,6 +52,9 @@ impl Flush {
     pub(super) fn follow(&mut self, model: &Model, fills: &FillOracle) {
         let due = &mut self.due;
         self.behind.retain(|_, view| {
+            // A sibling that a later split has made has no write that is due.
+            let later = fills.feeders(model, view).into_iter().filter(|feeder| model.birth(*feeder).is_some());
+            later.for_each(|sibling| _ = due.entry(sibling).or_default());
             let is_known = fills.feeders(model, view).iter().all(|feeder| due.contains_key(feeder));
             let has_caught_up = is_known && fills.lag(model, view, due).is_none();
             if has_caught_up {

@@ -85,7 +85,7 @@ impl ViewOracle {
         let (mut least, mut most) = (0, 0);
         for source in sources(model, view) {
             let Some(feeder) = self.regions.get(&source.feeder).map(|judged| &judged.reported) else { continue };
-            let frontier = fills.frontier(region, source);
+            let frontier = fills.frontier(model, region, source);
             let mut ends = frontier.since.into_iter().chain(frontier.within.map(|(upto, _)| upto));
             let lacks_rows = ends.any(|end| feeder.is_in_error(end));
             least += u64::from(lacks_rows);

@@ -128,7 +128,7 @@ impl Explainer<'_> {
                 let source = FeederLeg { leg, feeder: feeder.id };
                 let mut groups: BTreeMap<FillPosition, Vec<RegionId>> = BTreeMap::new();
                 for region in &view.regions {
-                    let frontier = self.fills.frontier(region.id, source);
+                    let frontier = self.fills.frontier(self.model, region.id, source);
                     let position = FillPosition { done: frontier.since, within: frontier.within };
                     groups.entry(position).or_default().push(region.id);
                 }

@@ -19,9 +19,9 @@ use super::record::{Fired, Record};
 use super::script::Script;
 use super::snapshot::{Ending, indexed_table, region, rounds};
 use super::{place_in, reads_stage, touch, words};
-use crate::facts::fills::Subject;
 use crate::facts::fills::course::Sequel;
 use crate::facts::fills::resumes::Impact;
+use crate::facts::fills::{Object, Subject};
 use crate::scenario::Rule;
 use crate::scenario::fault::Fault;
 use crate::scenario::progress::{FillDetail, Progress, share_of};
@@ -74,7 +74,9 @@ impl<'a> Writer<'a> {
         all.retain(|fired| !self.unrelated.contains(&fired.rule.name.as_str()));
         let (skipped, twice) = record.skipped_and_repeated();
         // The schedule decides whether such a source had begun.
-        if self.may_be_cut_short() && all.is_empty() && skipped + twice == 0 {
+        let is_copy = matches!(record.fill.object, Object::Split(_));
+        let is_sibling = !is_copy && self.fixed.may_meet_a_split && record.model.birth(record.id.source).is_some();
+        if (self.may_be_cut_short() || is_sibling) && all.is_empty() && skipped + twice == 0 {
             return too_late;
         }
 

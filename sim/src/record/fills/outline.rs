@@ -3,6 +3,7 @@
 //! These may race with the start of a fill:
 //!
 //! * a workload, a write between CREATE and WAIT FOR, a write that may fail, and a TTL;
+//! * a split of the source;
 //! * a topic without a `WAIT FOR SOURCE` after its last message;
 //! * a write that a feeding view has not received yet, unless FLUSH follows it.
 //!
@@ -35,6 +36,8 @@ pub(super) type Read = fn(&str, Option<String>, bool) -> Option<Item<'static>>;
 pub(super) enum Item<'a> {
     /// Creates or refills a view or an index.
     Fill(Name),
+    /// Splits a table. That is a fill of its name, and a write for all other fills.
+    Split(String),
     /// Waits until it is ready.
     Wait {
         name: Name,
@@ -105,6 +108,8 @@ pub(super) struct Fixed<'a> {
     pub is_resized: bool,
     /// It builds an index of a view that may still fill.
     pub reads_a_filling_view: bool,
+    /// A split may come before or after its start, so the seed decides whether a sibling has a fill of its own.
+    pub may_meet_a_split: bool,
     /// A step waits for its end.
     pub is_awaited: bool,
     /// The faults of the steps before that end.
@@ -127,9 +132,11 @@ impl<'a> Outline<'a> {
         }
     }
 
-    /// Whether a step creates the view or index.
+    /// Whether a step creates the view or index, or splits the table.
     pub(crate) fn creates(&self, name: &str) -> bool {
-        self.steps.iter().any(|item| matches!(item, Item::Fill(fill) if fill.name == name))
+        self.steps
+            .iter()
+            .any(|item| matches!(item, Item::Fill(Name { name: own, .. }) | Item::Split(own) if own == name))
     }
 
     /// `feeders` has the source of the fill `own`, and all that feeds that source. `has_begun` tells whether the first
@@ -143,6 +150,7 @@ impl<'a> Outline<'a> {
             rounds: if self.creates(name) { Rounds::All } else { Rounds::None },
             is_resized: self.rules.iter().flat_map(|(_, items)| items).any(Item::resizes),
             reads_a_filling_view: false,
+            may_meet_a_split: self.rules.iter().flat_map(|(_, items)| items).any(|item| matches!(item, Item::Split(_))),
             is_awaited: false,
             faults: Vec::new(),
         };
@@ -160,8 +168,15 @@ impl<'a> Outline<'a> {
         // The views that no step has awaited yet.
         let mut filling = BTreeSet::new();
 
+        let (copy, mut splitting) = (Item::Fill(Name::of(name)), BTreeSet::new());
+
         for item in &self.steps {
+            let item = if matches!(item, Item::Split(table) if table == name) { &copy } else { item };
             match item {
+                Item::Split(table) => {
+                    racing.extend(self.written_in(Some(table)));
+                    splitting.insert(table.as_str());
+                }
                 Item::Fill(fill) if fill.may_be(&own) => {
                     let is_written = self.written_in(Some(name)).iter().any(|table| feeders.contains(table));
                     fixed.reads_a_filling_view |= fill.table.as_ref().is_some_and(|view| filling.contains(view));
@@ -184,7 +199,10 @@ impl<'a> Outline<'a> {
                 Item::Wait { name: fill, may_fail: false } if fill.may_be(&own) => {
                     fixed.is_awaited |= unaffected.take().is_some();
                 }
-                Item::Wait { name: other, may_fail: false } => _ = filling.remove(&other.name),
+                Item::Wait { name: other, may_fail: false } => {
+                    filling.remove(&other.name);
+                    splitting.remove(other.name.as_str());
+                }
                 Item::Fired(rule) if has_begun(rule) => unaffected = unaffected.and(Some(Rounds::First)),
                 Item::Write(Write { table, start, may_fail, inputs, is_volatile }) => {
                     arriving.extend(sources.get(table.as_str()));
@@ -214,7 +232,9 @@ impl<'a> Outline<'a> {
             let Some(unaffected) = unaffected else { continue };
             fixed.faults.append(&mut faults);
             fixed.is_resized |= item.resizes();
-            let mut changing = racing.iter().chain(&arriving).chain(started.values()).copied().chain(item.table());
+            let mut changing =
+                racing.iter().chain(&arriving).chain(started.values()).chain(&splitting).copied().chain(item.table());
+            fixed.may_meet_a_split |= !splitting.is_empty();
             if changing.any(|table| feeders.contains(table)) {
                 fixed.rounds = fixed.rounds.min(unaffected);
             }
@@ -256,7 +276,9 @@ impl Item<'_> {
     /// The table whose rows it changes.
     fn table(&self) -> Option<&str> {
         match self {
-            Item::Write(Write { table, .. }) | Item::Source(table) | Item::Expire(table) => Some(table.as_str()),
+            Item::Write(Write { table, .. }) | Item::Source(table) | Item::Expire(table) | Item::Split(table) => {
+                Some(table.as_str())
+            }
             _ => None,
         }
     }
@@ -313,8 +335,9 @@ fn follow<'a>(plan: &Plan, steps: &'a [Step], read: Read, items: &mut Vec<Item<'
 }
 
 pub(super) fn may_fail(step: &crate::scenario::Statement) -> bool {
-    // This one error is as certain as a success: a write has no effect, and a fill has ended.
-    let is_certain = step.error.as_deref() == Some(Invalid::UniqueViolation.code());
+    // These errors are as certain as a success: a write has no effect, and a fill has ended.
+    let is_certain =
+        [Invalid::UniqueViolation, Invalid::SplitFailed].iter().any(|it| step.error.as_deref() == Some(it.code()));
     step.unknown == Unknown::Ignore || !is_certain && step.answers().iter().any(|one| one.error.is_some())
 }
 
@@ -358,12 +381,13 @@ pub(super) fn of_statement(sql: &str, start: Option<String>, may_fail: bool) -> 
         Statement::Flush { .. } => (start.is_none() && !may_fail).then_some(Item::Flush),
         Statement::Job { .. } => (facts.kind == Kind::SetRateLimit).then_some(Item::Throttle),
         Statement::AlterTable(alter) => facts.sets_ttl.then_some(Item::Expire(alter.name)),
+        Statement::SplitTable { name, .. } => Some(Item::Split(name)),
         Statement::CreateView(view) | Statement::ReplaceView(view) => Some(Item::Fill(Name::of(&view.name))),
         Statement::RefillConcurrently { name, .. }
         | Statement::RefillView { name }
         | Statement::RepartitionView { name, .. } => Some(Item::Fill(Name::of(&name))),
         Statement::CreateIndex { name, table, .. } => Some(Item::Fill(Name { name, table: Some(table) })),
-        Statement::WaitFor { what: WaitFor::View(name), .. } => {
+        Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Table(name), .. } => {
             start.is_none().then_some(Item::Wait { name: Name::of(&name), may_fail })
         }
         Statement::WaitFor { what: WaitFor::Index { name, table }, .. } => {

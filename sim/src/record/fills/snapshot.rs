@@ -152,7 +152,7 @@ impl Snapshot {
                 }
             }
 
-            let end = ending.text(matches!(last.subject, Subject::View(_)));
+            let end = ending.text(*object);
             if is_listed {
                 let end = if has_rows { end } else { "not followed, because the run starts from stores" };
                 self.lines.push(format!("{title}: {end}"));
@@ -172,8 +172,9 @@ impl Snapshot {
 
 /// The rows on which the fill of a unique index has failed. The seed decides which of several regions reports first, so
 /// this takes the first region that had a duplicate.
-fn duplicate(model: &Model, journal: &Journal, (table, index): Object) -> Vec<String> {
-    let Some((table, index)) = model.table(table).zip(index) else { return Vec::new() };
+fn duplicate(model: &Model, journal: &Journal, object: Object) -> Vec<String> {
+    let Object::Index(table, index) = object else { return Vec::new() };
+    let Some(table) = model.table(table) else { return Vec::new() };
     if journal.written.values().flatten().any(|name| *name == table.name) {
         return vec!["the seed decides the duplicate, because a workload writes the table".to_string()];
     }
@@ -217,6 +218,7 @@ pub(super) fn leg_name(model: &Model, id: FillId) -> String {
 fn title(model: &Model, id: FillId) -> String {
     let name = &model.fills.get(id).name;
     let kind = match id.subject {
+        Subject::View(leg) if leg.view == id.source.table() => "split",
         Subject::View(leg) if model.table(leg.view).is_some_and(|table| table.schema.sink().is_some()) => "sink",
         Subject::View(_) => "view",
         Subject::Index(_) => "index",
@@ -272,8 +274,12 @@ impl Ending {
         matches!(self, Ending::Right | Ending::Shipped { .. })
     }
 
-    fn text(self, is_view: bool) -> &'static str {
-        match (self, is_view) {
+    fn text(self, object: Object) -> &'static str {
+        let is_split = matches!(object, Object::Split(_));
+        match (self, matches!(object, Object::View(_))) {
+            (Ending::Right, _) if is_split => "complete, and each new region has the rows that its parent shed",
+            (Ending::Wrong, _) if is_split => "complete, and a new region has OTHER rows than its parent shed",
+            (Ending::Unchecked, _) if is_split => "complete, and not compared because of a recovery",
             (Ending::Right, true) => "ready, and equal to its query",
             (Ending::Wrong, true) => "ready, and DIFFERENT from its query",
             (Ending::Right, false) => "ready, with one entry for each row",
@@ -374,7 +380,8 @@ fn find_combined_pages(model: &mut Model, id: FillId) -> bool {
 pub(super) fn has_earlier_rows(model: &Model, id: FillId, batch: &Batch, sample: usize) -> bool {
     let Fill { course, batch_rows, .. } = model.fills.get(id);
     let (Subject::View(leg), Some(round)) = (id.subject, course.rounds.first()) else { return false };
-    let Some(view) = model.table(leg.view).filter(|_| batch.to <= round.rows.len() as u64) else { return false };
+    let view = model.table(leg.view).filter(|table| table.view.is_some() && batch.to <= round.rows.len() as u64);
+    let Some(view) = view else { return false };
 
     let earlier =
         round.rows.get(batch.from as usize..batch.to.saturating_sub(*batch_rows) as usize).unwrap_or_default();

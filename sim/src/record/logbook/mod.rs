@@ -278,6 +278,7 @@ fn is_echo(model: &Model, event: &Event) -> bool {
         | Event::ViewErrors { region, replica, .. }
         | Event::IndexBackfilled { region, replica, .. }
         | Event::UniqueChecked { region, replica, .. }
+        | Event::SplitStep { region, replica, .. }
         | Event::DuplicateFound { region, replica, .. }
         | Event::IndexComplete { region, replica, .. } => {
             let is_first = model.log.fresh(*region).is_some_and(|entry| entry.replica == *replica);

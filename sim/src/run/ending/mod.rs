@@ -239,7 +239,11 @@ impl Finale {
         let mut state = self.hub.state();
         let excused = self.excused.borrow();
         let index = state.meta.tables().filter(|table| !excused.contains(&table.id)).find_map(unready);
-        index.or_else(|| state.laggard(&excused))
+        let is_running =
+            |table: &&TableDef| state.meta.running_split(table.id).is_some_and(|(_, work)| !work.is_paused);
+        let split = state.meta.tables().filter(|table| !excused.contains(&table.id)).find(is_running);
+        let split = split.map(|table| (vec![table.id], format!("table {} is being split", table.name)));
+        index.or(split).or_else(|| state.laggard(&excused))
     }
 
     async fn compact(&self) -> Result<(), Failed> {

@@ -115,7 +115,9 @@ impl Finale {
             let paused = table.schema.indexes().iter().filter(|index| index.is_paused);
             paused.filter_map(move |index| Some(table.indexes.get(&index.id)?.job.0))
         });
-        views.chain(indexes).collect()
+        let splits =
+            state.meta.splits().iter().filter(|(id, job)| job.is_paused && state.meta.running_split(**id).is_some());
+        views.chain(indexes).chain(splits.map(|(_, job)| job.id.0)).collect()
     }
 
     fn survey_with_lag(&self) -> World {

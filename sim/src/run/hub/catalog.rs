@@ -43,6 +43,7 @@ impl State {
             Command::ChangeCluster { change, .. } => change.recovered_regions(),
             _ => Vec::new(),
         };
+        self.follow_splits(at);
         self.check_meta(at, &entry.command, &outcome, &recovered);
 
         let has_left =
@@ -50,9 +51,12 @@ impl State {
         if has_left || !recovered.is_empty() {
             place_replicas(&mut self.model, &self.meta);
         }
-        // Forget the replicas of a dropped or aborted table once its procedure has ended.
+        // Forget the replicas of a dropped or aborted table or split once its procedure has ended.
         self.model.replicas.retain(|region| {
             let id = region.table();
+            if self.meta.table_by_id(id).is_some_and(|table| region.number() as usize >= table.regions.len()) {
+                return self.meta.siblings().any(|def| def.id == region);
+            }
             let is_made = self.meta.procedures().any(|procedure| procedure.subject.id() == id);
             region == RegionId::META || is_made || self.meta.tables().any(|table| table.id == id)
         });
@@ -60,6 +64,24 @@ impl State {
         for table in Vec::from_iter(made.cloned()) {
             if self.model.table(table.id).is_none() {
                 learn(&mut self.model, &self.meta, &table);
+            }
+        }
+    }
+
+    /// Places the siblings of a new split, and gives the model the regions of a table that has split.
+    fn follow_splits(&mut self, at: Duration) {
+        let is_new = |def: &&RegionDef| def.replicas.keys().all(|replica| self.node_of(*replica).is_none());
+        for def in Vec::from_iter(self.meta.siblings().filter(is_new).cloned()) {
+            self.model.replicas.replace(&def);
+            if self.model.replicas.has_had(def.id) {
+                self.model.forget(def.id);
+                let violations = self.check(at, Input::Notice(Notice::Reborn(def.id)));
+                violations.into_iter().for_each(|violation| self.fail(at, violation));
+            }
+        }
+        for table in self.meta.splits().keys().filter_map(|id| self.meta.table_by_id(*id)) {
+            if self.model.table(table.id).is_some_and(|known| known.regions.len() < table.regions.len()) {
+                self.model.learn(table);
             }
         }
     }
@@ -120,5 +142,5 @@ fn learn(model: &mut Model, meta: &MetaState, table: &TableDef) {
 
 /// A replica has taken the place of another one.
 fn place_replicas(model: &mut Model, meta: &MetaState) {
-    meta.regions().for_each(|region| model.replicas.replace(region));
+    meta.regions().chain(meta.siblings()).for_each(|region| model.replicas.replace(region));
 }

@@ -1,4 +1,4 @@
-//! Closes the record of fills: says how each view and index ended, and gives the resumes to the claims.
+//! Closes the record of fills: says how each view, index and split ended, and gives the resumes to the claims.
 //!
 //! An exemption does not hide a difference here.
 
@@ -7,10 +7,11 @@ use std::collections::BTreeMap;
 use engine::catalog::TableDef;
 use engine::meta::MetaState;
 use engine::meta::view::ViewState;
-use engine::types::{IndexId, TableId};
+use engine::types::{LegId, TableId};
 
 use super::State;
 use super::oracles::Oracles;
+use super::relations::Relations;
 use crate::facts::Model;
 use crate::facts::fills::{Object, Subject};
 use crate::facts::rows::unique::Check;
@@ -50,8 +51,9 @@ impl Endings<'_> {
         // The last stage is the view itself.
         let subjects = BTreeMap::from_iter(self.model.fills.iter().map(|(id, fill)| (fill.object, id.subject)));
         let ending = |(object, subject): (Object, Subject)| match subject {
+            Subject::View(copy) if object == Object::Split(copy) => (object, self.of_split(copy)),
             Subject::View(leg) => (object, self.of_view(leg.view)),
-            Subject::Index(index) => (object, self.of_index(object.0, index)),
+            Subject::Index(_) => (object, self.of_index(object)),
         };
         subjects.into_iter().map(ending).collect()
     }
@@ -75,7 +77,20 @@ impl Endings<'_> {
         }
     }
 
-    fn of_index(&self, table: TableId, id: IndexId) -> Ending {
+    fn of_split(&self, copy: LegId) -> Ending {
+        let relations = Relations { meta: self.meta, model: self.model, views: self.views };
+        match self.fills.was_copy_right(copy) {
+            Some(true) => Ending::Right,
+            Some(false) => Ending::Wrong,
+            None if self.meta.table_by_id(copy.view).is_none() => Ending::Dropped,
+            None if relations.has_committed(copy) => Ending::Unchecked,
+            None if relations.is_abandoned(copy) => Ending::Failed,
+            None => Ending::Unfinished,
+        }
+    }
+
+    fn of_index(&self, object: Object) -> Ending {
+        let Object::Index(table, id) = object else { unreachable!("{object:?} is no index") };
         if self.views.was_replaced(table) {
             let has_it = |view: &TableDef| view.schema.indexes().iter().any(|index| index.id == id);
             return if self.model.table(table).is_none_or(has_it) { Ending::Replaced } else { Ending::Dropped };

@@ -1,4 +1,4 @@
-//! Finds the job that a scenario names by its view or index, as in `PAUSE JOB OF delays`.
+//! Finds the job that a scenario names by its view, its index or the table that it splits, as in `PAUSE JOB OF delays`.
 
 use std::time::Duration;
 
@@ -44,7 +44,8 @@ impl Relations<'_> {
     fn job_of(self, name: &str) -> Option<u64> {
         let of_view = self.meta.views().filter(|(table, _)| table.name == name).last().map(|(_, view)| view.job);
         let of_index = |table: &TableDef| Some(table.indexes.get(&table.schema.index(name)?.id)?.job);
-        of_view.or_else(|| self.meta.tables().find_map(of_index)).map(|job| job.0)
+        let of_split = || Some(self.meta.splits().get(&self.meta.table(name)?.id)?.id);
+        of_view.or_else(|| self.meta.tables().find_map(of_index)).or_else(of_split).map(|job| job.0)
     }
 
     fn is_creating_view(self, name: &str) -> bool {

@@ -26,7 +26,7 @@ use crate::oracle::stalls::Stalls;
 use crate::oracle::statements::Statements;
 use crate::oracle::{
     ClientOracle, Contents, Context, DiskImageOracle, FillOracle, IndexOracle, LivenessOracle, Oracle, RaftOracle,
-    ReplicaOracle, Rereads, ScanOracle, SourceOracle, ViewOracle, Violation,
+    ReplicaOracle, Rereads, ScanOracle, SourceOracle, ViewOracle, Violation, copy_of,
 };
 use crate::plan::Plan;
 
@@ -314,7 +314,8 @@ impl State {
     /// At calm: `region` has the legs that the catalog says, as its log and its leader know them.
     pub(crate) fn judge_residue(&mut self, region: RegionId, leader: &[LegStatus]) -> Result<(), Violation> {
         let views = self.meta.views().filter(|(_, view)| !matches!(view.state, ViewState::Failed(_)));
-        self.oracles.fills.judge_residue(&self.model, views.map(|(table, _)| table), region, leader)?;
+        let copy = copy_of(&self.meta, region.table());
+        self.oracles.fills.judge_residue(&self.model, views.map(|(table, _)| table), copy, region, leader)?;
         // A procedure that waits for a lost node may not have reached the region.
         if self.meta.procedures().next().is_some() {
             return Ok(());

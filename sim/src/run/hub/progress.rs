@@ -15,7 +15,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use engine::event::{FillPage, PageReader};
-use engine::types::{NodeId, Position, RegionId};
+use engine::types::{LegId, NodeId, Position, RegionId};
 
 use super::pending::{Awaited, Control, Pending};
 use super::rules::{Armed, Firing, It, Rules, standing_of};
@@ -406,13 +406,23 @@ pub(super) fn wanted(course: &Course, progress: Progress) -> Option<u64> {
 
 /// Whether every source of the view or index has begun its first round. Hidden stages are read later.
 pub(in crate::run) fn have_all_begun(model: &Model, id: FillId) -> bool {
-    let regions = |table| model.table(table).map_or(0, |table| table.regions.len());
+    let regions = |table| model.table(table).into_iter().flat_map(|table| &table.regions).map(|def| def.id);
+    // A sibling needs no fill of what it has inherited.
     let sources: usize = match id.subject {
-        Subject::View(leg) => {
-            let def = model.table(leg.view).and_then(|view| view.view.as_ref());
-            def.into_iter().flat_map(|def| def.scans()).map(|leg| regions(leg.feeder)).sum()
+        Subject::View(leg) => match model.table(leg.view).and_then(|view| view.view.as_ref()) {
+            Some(def) => {
+                let sources = def.scans().into_iter().flat_map(|leg| regions(leg.feeder));
+                let stages = model.table(leg.view).map(|view| model.stages(view)).unwrap_or_default();
+                let is_own =
+                    |(leg, has_begun): (&LegId, &bool)| *has_begun && stages.iter().any(|it| it.id == leg.view);
+                sources.filter(|region| model.birth(*region).is_none_or(|birth| !birth.legs.iter().any(is_own))).count()
+            }
+            None => regions(leg.view).count(),
+        },
+        Subject::Index(index) => {
+            let lacks = |region: &RegionId| model.birth(*region).is_none_or(|birth| !birth.indexes.contains(&index));
+            regions(id.source.table()).filter(lacks).count()
         }
-        Subject::Index(_) => regions(id.source.table()),
     };
     let own = model.fills.siblings(id).filter(|(other, _)| !reads_stage(model, *other));
     own.filter(|(_, fill)| !fill.course.rounds.is_empty()).count() >= sources

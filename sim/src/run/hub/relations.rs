@@ -7,12 +7,12 @@ use engine::meta::MetaState;
 use engine::meta::view::ViewState;
 use engine::protocol::cluster::NodeState;
 use engine::sql::Statement;
-use engine::types::{NodeId, RegionId, TableId};
+use engine::types::{LegId, NodeId, RegionId, TableId};
 
 use super::State;
 use crate::facts::Model;
-use crate::facts::fills::Fill;
-use crate::oracle::ViewOracle;
+use crate::facts::fills::{Fill, Object};
+use crate::oracle::{ViewOracle, copy_of};
 use crate::statement::{kind_by_verb, parse};
 
 /// The catalog, with the rows and the errors of its relations.
@@ -76,6 +76,9 @@ impl<'a> Relations<'a> {
                 Some(true) => None,
             };
         }
+        if self.meta.table(name).is_some_and(|table| self.meta.running_split(table.id).is_some()) {
+            return Some(format!("table {name} is being split"));
+        }
         let (table, view) = self.meta.views().find(|(table, _)| table.name == name)?;
         match &view.state {
             ViewState::Ready => self.views.is_in_error(table).then(|| format!("view {name} has an error")),
@@ -87,12 +90,13 @@ impl<'a> Relations<'a> {
     /// Whether the catalog has the fill's view or index as ready.
     pub(super) fn is_ready(self, fill: &Fill) -> bool {
         match fill.object {
-            (first_stage, None) => {
+            Object::View(first_stage) => {
                 let is_stage = |table: &TableDef| self.model.stages(table)[0].id == first_stage;
                 let mut stages = self.meta.views().filter(|(table, _)| is_stage(table)).peekable();
                 stages.peek().is_some() && stages.all(|(_, view)| view.state == ViewState::Ready)
             }
-            (table, Some(index)) => self
+            Object::Split(copy) => self.has_committed(copy),
+            Object::Index(table, index) => self
                 .meta
                 .table_by_id(table)
                 .and_then(|table| table.indexes.get(&index))
@@ -100,8 +104,18 @@ impl<'a> Relations<'a> {
         }
     }
 
-    /// Whether the view has failed or was dropped.
-    pub(super) fn is_abandoned(self, view: TableId) -> bool {
+    /// Whether the split with this copy has given its table the new regions.
+    pub(super) fn has_committed(self, copy: LegId) -> bool {
+        let mut regions = self.model.table(copy.view).into_iter().flat_map(|table| &table.regions);
+        regions.any(|def| self.model.birth(def.id).is_some_and(|birth| birth.copy == copy))
+    }
+
+    /// Whether the leg's view has failed or was dropped, or its split has ended.
+    pub(super) fn is_abandoned(self, leg: LegId) -> bool {
+        let view = leg.view;
+        if self.meta.splits().contains_key(&view) {
+            return copy_of(self.meta, view) != Some(leg);
+        }
         match self.meta.views().find(|(table, _)| table.id == view) {
             Some((_, view)) => matches!(view.state, ViewState::Failed(_)),
             None => self.meta.procedures().next().is_none(),

@@ -219,10 +219,16 @@ impl State {
         if let Some(region) = self.model.replicas.erase(erased.replica)
             && erased.has_rows
             && self.model.table(region.table()).is_some_and(|table| table.view.is_none())
+            && self.is_committed(region)
             && !self.record.dropped_tables.contains(&region.table())
         {
             self.conclude(LAST_COPY, harm::check_erasure(region, &erased, &self.truth().stored_of(region)));
         }
+    }
+
+    /// False for the sibling of a split that was never committed. Its parent has all its rows.
+    fn is_committed(&self, region: RegionId) -> bool {
+        self.model.table(region.table()).is_some_and(|table| table.regions.iter().any(|def| def.id == region))
     }
 
     /// Meta has applied `command`.

@@ -184,7 +184,7 @@ impl State {
             (Subject::View(leg), held) => {
                 let feeders = model.with_feeders(Vec::from_iter(model.table(id.source.table())));
                 let reads_it = matches!(held, Subject::View(held) if feeders.iter().any(|table| table.id == held.view));
-                reads_it || self.relations().is_abandoned(leg.view)
+                reads_it || self.relations().is_abandoned(leg)
             }
         };
         let left =

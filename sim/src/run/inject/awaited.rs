@@ -168,8 +168,8 @@ impl Injector {
     /// Whether a statement of a rule may return only after the rule's fill from `region` has ended, or a fill that waits
     /// for its turn.
     pub(super) fn may_wait_for_its_fill(&self, source: &Source, region: Option<RegionId>, sql: &str) -> bool {
-        let (table, is_index) = match parse_on_storage(sql) {
-            Some(Statement::WaitFor { what: WaitFor::View(name), .. }) => (name, false),
+        let (awaited_name, is_index) = match parse_on_storage(sql) {
+            Some(Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Table(name), .. }) => (name, false),
             Some(Statement::WaitFor { what: WaitFor::Index { table, .. }, .. }) => (table, true),
             _ => return kind(sql).is_some_and(|kind| kind.waits_for_fills() || kind.is_check()),
         };
@@ -179,8 +179,10 @@ impl Injector {
         let Some(id) = model.fills.interrupted_by(rule, region) else { return true };
 
         // A view waits for its feeders. One task backfills all indexes of a region.
-        let awaited = Vec::from_iter(model.tables().filter(|known| known.name == table));
+        let awaited = Vec::from_iter(model.tables().filter(|known| known.name == awaited_name));
         let is_own = |table: &&TableDef| match id.subject {
+            // The readers of a table do not wait for its split.
+            Subject::View(leg) if leg.view == region.table() => table.id == leg.view && table.name == awaited_name,
             Subject::View(leg) => table.id == leg.view || table.name == model.fills.get(id).name,
             Subject::Index(_) => is_index && table.id == region.table(),
         };

@@ -231,8 +231,14 @@ impl Client {
         self.clients.deadline(&self.name).unwrap_or(PATIENCE)
     }
 
-    /// Whether it continues without an answer. Only a client with a deadline of its own does.
+    /// Whether it continues without a result: after a timeout, if it has a deadline of its own, and after a duplicate.
+    /// The oracle `indexes` decides whether that refusal was right.
     fn gives_up<T>(&self, answer: &Result<T>) -> bool {
+        if answer.as_ref().is_err_and(is_duplicate) {
+            self.given_up.fetch_add(1, Ordering::Relaxed);
+            self.clients.hub().account(&self.demand, Err(Skip::Duplicate));
+            return true;
+        }
         let gives_up = answer.as_ref().is_err_and(has_timed_out) && self.clients.deadline(&self.name).is_some();
         if gives_up {
             self.given_up.fetch_add(1, Ordering::Relaxed);
@@ -336,4 +342,12 @@ fn wrong(clients: &Clients, demand: &Demand, signature: &str, evidence: Vec<Stri
 /// A mistake in the scenario, such as a table that does not suit the workload.
 fn unfit(what: String) -> Failed {
     Failed::new(Outcome::Harness, what)
+}
+
+/// Whether a unique index has refused a statement, or a part of it.
+fn is_duplicate(err: &Error) -> bool {
+    match err {
+        Error::Partial { cause, .. } => is_duplicate(cause),
+        err => matches!(err, Error::Invalid { code: Invalid::UniqueViolation, .. }),
+    }
 }

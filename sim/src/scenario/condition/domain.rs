@@ -11,18 +11,19 @@ const WORDS: &[(&str, &str, &str)] = &[
     ("BufferFlush", "reason", "node region"),
     ("CutRetried", "reason", "moment progress position epoch backlog"),
     ("CutStep", "step", "pause hold drain verify release"),
+    ("SplitStep", "step", "adopt copy seal inherit unseal shed open abort"),
     (
         "ProcedureStep",
         "kind",
         "create_table drop_table truncate_table alter_table create_index move_replica add_replica remove_replica \
-         fill_view control_view fail_view drop_view replace_view",
+         fill_view control_view fail_view drop_view replace_view split_table",
     ),
     (
         "ProcedureStep",
         "step",
         "prepared replicas_created groups_formed published undoing failed unpublished dropping truncating altering \
          making joining switching leaving retracting withdrawing beginning attaching filling readying controlling \
-         detaching failing indexing done closing catching_up switched reopening reopened",
+         detaching failing indexing done closing catching_up switched reopening reopened sealing committed",
     ),
     ("VersionSwapped", "why", "open flush compaction install alter truncate expiry"),
     ("WriteStalled", "scope", "node region"),

@@ -65,6 +65,10 @@ impl Decoder<'_> {
                 self.names.add_role(TableRole::Feeder, table);
                 self.names.add_role(TableRole::Indexed, table);
             }
+            Statement::SplitTable { name, .. } => {
+                self.names.filled.push(name.clone());
+                [TableRole::Feeder, TableRole::View].into_iter().for_each(|role| self.names.add_role(role, name));
+            }
             Statement::CreateTable(table) if !table.unique.is_empty() => {
                 self.names.add_role(TableRole::Indexed, &table.name)
             }
@@ -79,6 +83,7 @@ impl Decoder<'_> {
             Statement::CreateView(view) | Statement::ReplaceView(view) => {
                 (&view.name, regions(&view.partition, &view.options))
             }
+            Statement::SplitTable { name, regions, .. } => (name, *regions),
             _ => return,
         };
         let most = self.names.made.entry(name.clone()).or_default();

@@ -226,6 +226,10 @@ impl<'a> Catalog<'a> {
                     _ => None,
                 }
             }
+            // An earlier split may have ended or not, so its regions are unknown.
+            Statement::SplitTable { name, .. } | Statement::WaitFor { what: WaitFor::Table(name), .. } => {
+                self.table(name).map(|_| None)?
+            }
             Statement::TruncateTable { name } => self.writable(name).map(|_| None)?,
             Statement::Checksum { table }
             | Statement::ChangeCluster(ClusterChange::SetReplicas { name: table, .. })

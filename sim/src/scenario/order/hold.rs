@@ -100,6 +100,10 @@ impl Hold<'_> {
             Statement::WaitFor { what: WaitFor::View(name) | WaitFor::Index { name, .. }, .. } => {
                 self.holds_up(&name).then_some(name)
             }
+            Statement::WaitFor { what: WaitFor::Table(name), .. } => {
+                let mut held = [self.rule].into_iter().chain(self.later.iter().copied()).filter_map(fill_of);
+                (fill_of(self.rule).is_some() && held.any(|fill| fill == name)).then_some(name)
+            }
             _ => None,
         }
     }

@@ -70,6 +70,8 @@ pub(super) struct Relation {
     pub merge: Merge,
     /// The table was created without its PRIMARY KEY, so it may have several rows of one number.
     pub is_keyless: bool,
+    /// It is a table that hashes its rows, and no source.
+    pub is_hashed: bool,
     /// For a view: the names of the tables and views that it reads. Empty for a table.
     pub feeders: BTreeSet<String>,
     /// For a view: its query.

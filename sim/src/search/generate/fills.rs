@@ -151,7 +151,7 @@ impl Walk {
     }
 
     /// Rows a second, so that a fill takes from a tenth of a second to a few seconds.
-    fn rate(&self) -> u64 {
+    pub(super) fn rate(&self) -> u64 {
         (self.data.rows * self.dice.pick(&[3_u64, 10, 30, 100]) / 10).max(3)
     }
 

@@ -18,7 +18,7 @@
 //! | `old_routes` | reuses a name while a client is cut off with its old owner |
 //! | `quorums` | changes the majority of a raft group, round after round |
 //! | `environment`, `outages` | sites, slow CPUs, slow disks, and faults without an end |
-//! | `view_indexes`, `unique`, `sinks`, `cuts` | add an index on a view, a unique index, a sink or consistent reads to a finished walk |
+//! | `view_indexes`, `unique`, `split`, `sinks`, `cuts` | add an index on a view, a unique index, a split, a sink or consistent reads to a finished walk |
 //! | `scripts` | holds a fill around the fault or the writes of a rule |
 //! | `novelties` | uses at once what an action has made |
 //! | `ages` | a table whose rows come and go through tens of flushes |
@@ -108,6 +108,7 @@ mod scripts;
 mod sinks;
 mod sizes;
 mod sources;
+mod split;
 mod stage;
 mod stutter;
 mod subqueries;

@@ -59,6 +59,7 @@ pub(super) const ANY_ERROR: &[&str] = &[
     "schema_changed",
     "session_expired",
     "source_stopped",
+    "split_failed",
     "stopped",
     "storage_full",
     "too_old",

@@ -139,6 +139,7 @@ impl Walk {
             self.note("mode", "ranges");
         } else {
             options.push(format!("regions = {regions}"));
+            table.is_hashed = true;
         }
         for (option, values) in TABLE_OPTIONS {
             let (percent, values) = match *option {
@@ -183,6 +184,9 @@ impl Walk {
     }
 
     pub(super) fn alter(&mut self) -> bool {
+        if self.is_loose && self.dice.percent(50) && self.split_loosely() {
+            return true;
+        }
         let Some(mut table) = self.relation(Relation::is_alterable) else { return false };
         let mut changes = Vec::new();
         let wanted = self.dice.pick(&[1, 1, 1, 2]);

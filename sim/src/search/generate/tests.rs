@@ -214,6 +214,7 @@ kinds! {
     Statement::CreateIndex { .. },
     Statement::DropIndex { .. },
     Statement::AlterTable(_),
+    Statement::SplitTable { .. },
     Statement::TruncateTable { .. },
     Statement::Insert(_),
     Statement::Change(_),

@@ -113,6 +113,21 @@ pub(super) const UNIQUE_FILL: Topic = Topic {
     events: &["IndexComplete", "UniqueChecked", "DuplicateFound", "DuplicateRefused", "ProcedureStep"],
     ..INDEX_FILL
 };
+pub(super) const SPLIT: Topic = Topic {
+    events: &["SplitStep", "SplitStep", "ProcedureStep", "ReplicaCreated", "BatchAbsorbed", "LegLive", "WriteOutdated"],
+    messages: &[
+        "create_replica",
+        "init_group",
+        "split",
+        "split",
+        "rehearse_split",
+        "absorb",
+        "greet",
+        "alter",
+        "await_leg",
+    ],
+    ..VIEW_FILL
+};
 pub(super) const JOB: Topic =
     Topic { events: &["ProcedureStep", "FillResumed"], messages: &["meta", "view"], ..LOGGED };
 pub(super) const CHECK: Topic = Topic { messages: &["check_index", "positions", "legs", "view", "scan"], ..READ };

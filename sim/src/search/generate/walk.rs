@@ -148,6 +148,7 @@ impl Walk {
             }
             walk.add_view_index(seed);
             walk.add_sink(seed);
+            walk.add_split(seed);
             walk.add_unique_index(seed);
             walk.end();
             walk.bound_pieces();

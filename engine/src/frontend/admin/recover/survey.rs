@@ -228,6 +228,7 @@ impl Survey {
         let is_newer = |found: &TableDef| {
             tables.iter().any(|known| known.id == found.id && known.schema.version < found.schema.version)
         };
+        let known = regions_of(tables);
         let Traces { mut tables, mut origins, mut feeders, .. } = self.traces.clone();
         tables.retain(|id, found| is_missed(*id) || is_newer(found));
         for table in tables.values().filter(|table| is_missed(table.id) && table.view.is_none()) {
@@ -235,6 +236,13 @@ impl Survey {
                 findings.regions.entry(RegionId::new(table.id, number as u32)).or_default();
             }
         }
+        // A lost split may have given the table more regions.
+        let has_split = |region: &&RegionId| {
+            let table =
+                tables.get(&region.table()).filter(|table| table.schema.split_regions() > Some(region.number()));
+            table.is_some() && !known.contains_key(region)
+        };
+        findings.regions.extend(self.open.keys().filter(has_split).map(|region| (*region, self.found(*region, None))));
         origins.retain(|id, _| is_missed(*id));
         feeders.retain(|id, _| is_missed(*id));
         findings.traces = Traces { tables, origins, feeders, ..Traces::default() };

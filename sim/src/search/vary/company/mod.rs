@@ -173,7 +173,7 @@ fn admits_company(plan: &Plan) -> bool {
     let is_obstacle = |sql: &str| {
         kind(sql).is_some_and(|kind| match kind {
             Kind::CreateTable | Kind::CreateIndex => facts(sql).is_some_and(|facts| facts.adds_unique),
-            kind => matches!(kind, Kind::AlterTable | Kind::DropTable | Kind::AdminRecover),
+            kind => matches!(kind, Kind::AlterTable | Kind::SplitTable | Kind::DropTable | Kind::AdminRecover),
         })
     };
     plan.takes_faults() && has_ample_sessions && !plan.lacks_room() && !sends(plan, is_obstacle)
