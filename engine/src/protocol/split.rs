@@ -6,9 +6,8 @@ use serde::{Deserialize, Serialize};
 use strum::{IntoStaticStr, VariantNames};
 
 use super::intake::KnownFile;
-use crate::catalog::{PartitionRule, RegionDef, SplitJob};
-use crate::region::fill::progress::LegState;
-use crate::types::{LegId, ProcedureId, Schema, TableId};
+use crate::catalog::{PartitionRule, RegionDef, SplitJob, TableDef};
+use crate::types::{LegId, ProcedureId, Schema, TableId, Timestamp};
 
 /// A step of a split in one region. Each can be repeated, and a late one has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, IntoStaticStr, VariantNames)]
@@ -47,13 +46,30 @@ pub enum SplitChange {
         /// The ingested files.
         files: Vec<KnownFile>,
         /// The legs of views.
-        legs: BTreeMap<LegId, LegState>,
+        legs: BTreeMap<LegId, InheritedLeg>,
     },
     /// The survivor of a recovery completes the splits that it has lost, before it serves.
     Follow {
         /// The schema in the catalog.
         schema: Box<Schema>,
     },
+}
+
+/// What a sibling takes over of its parent's leg.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct InheritedLeg {
+    /// The leg's view.
+    pub view: Box<TableDef>,
+    /// Whether its first round had begun at the seal. Otherwise the sibling needs a fill of its own.
+    pub has_begun: bool,
+    /// Whether it is paused.
+    pub is_paused: bool,
+    /// Rows per second. None: no limit.
+    pub rate_limit: Option<u64>,
+    /// The procedure that last set these two.
+    pub told_by: ProcedureId,
+    /// When it last made progress.
+    pub at: Timestamp,
 }
 
 impl SplitChange {

@@ -22,14 +22,13 @@ impl Region {
             traces.origins.insert(stored.id, stored.schema);
         }
 
-        for (id, leg) in state.side.legs.iter().chain(state.side.split.inherited_legs()) {
-            if leg.is_copy() {
-                traces.closed.insert(id.view);
-                continue;
-            }
-            traces.note_table(&leg.view);
-            traces.feeders.entry(id.view).or_default().insert(self.id);
-            traces.note_control(id.view, leg.told_by);
+        let (copies, legs): (Vec<_>, Vec<_>) = state.side.legs.values().partition(|leg| leg.is_copy());
+        traces.closed.extend(copies.iter().map(|copy| copy.view.id));
+        let inherited = state.side.split.inherited_legs().map(|leg| (&leg.view, leg.told_by));
+        for (view, told_by) in legs.iter().map(|leg| (&leg.view, leg.told_by)).chain(inherited) {
+            traces.note_table(view);
+            traces.feeders.entry(view.id).or_default().insert(self.id);
+            traces.note_control(view.id, told_by);
         }
         traces.stopped.extend(&state.side.ended);
         if state.failure().is_some() {

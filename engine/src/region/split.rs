@@ -28,7 +28,7 @@ use crate::error::{Error, Invalid, Result};
 use crate::event::Event;
 use crate::protocol::intake::KnownFile;
 use crate::protocol::region::ScanRequest;
-use crate::protocol::split::SplitChange;
+use crate::protocol::split::{InheritedLeg, SplitChange};
 use crate::storage::range::Shed;
 use crate::storage::version::Version;
 use crate::types::{LegId, LogId, ProcedureId, RegionId, Schema, Sequence};
@@ -57,7 +57,7 @@ struct Adopted {
     regions: u32,
     /// The schema version of the last seal that it knows, and the parent's legs at that seal.
     sealed_at: u64,
-    legs: BTreeMap<LegId, LegState>,
+    legs: BTreeMap<LegId, InheritedLeg>,
 }
 
 impl SplitState {
@@ -71,8 +71,8 @@ impl SplitState {
     }
 
     /// The legs that a sibling gets when it opens.
-    pub(super) fn inherited_legs(&self) -> impl Iterator<Item = (&LegId, &LegState)> {
-        self.adopted.iter().flat_map(|adopted| &adopted.legs)
+    pub(super) fn inherited_legs(&self) -> impl Iterator<Item = &InheritedLeg> {
+        self.adopted.iter().flat_map(|adopted| adopted.legs.values())
     }
 }
 
@@ -135,8 +135,8 @@ impl Region {
         if !state.side.split.is_sealed || state.table.schema.version != version {
             return Err(Error::Busy { what: format!("the seal of region {} has ended", self.id) });
         }
-        let mut legs = state.side.legs.clone();
-        legs.retain(|_, leg| !leg.is_copy() && leg.failed.is_none());
+        let legs = state.side.legs.iter().filter(|(_, leg)| !leg.is_copy() && leg.failed.is_none());
+        let legs = legs.map(|(id, leg)| (*id, leg.for_sibling())).collect();
         // A file that is sent again counts its rows in the parent.
         let files = state.side.ingested.all().into_iter().map(|file| KnownFile { rows: 0, ..file }).collect();
         Ok(SplitChange::Inherit { version, files, legs })

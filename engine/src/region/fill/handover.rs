@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 
 use super::progress::LegState;
 use crate::catalog::RegionDef;
+use crate::protocol::split::InheritedLeg;
 use crate::region::{Region, State};
 use crate::storage::range::{RangeTombstones, Shed};
 use crate::types::{LegId, RegionId, Sequence};
@@ -69,12 +70,19 @@ impl Region {
     }
 }
 
+impl LegState {
+    pub(in crate::region) fn for_sibling(&self) -> InheritedLeg {
+        let LegState { is_paused, rate_limit, told_by, at, .. } = *self;
+        InheritedLeg { view: self.view.clone(), has_begun: self.pinned().is_some(), is_paused, rate_limit, told_by, at }
+    }
+}
+
 impl State {
     /// Gives a sibling that opens its own leg for each one of its parent.
-    pub(in crate::region) fn inherit_legs(&mut self, legs: BTreeMap<LegId, LegState>) {
+    pub(in crate::region) fn inherit_legs(&mut self, legs: BTreeMap<LegId, InheritedLeg>) {
         for (id, leg) in legs.into_iter().filter(|(id, _)| !self.side.ended.contains(&id.view)) {
-            let done = leg.pinned().map(|_| self.side.sequence);
-            let LegState { view, is_paused, rate_limit, told_by, at, .. } = leg;
+            let InheritedLeg { view, has_begun, is_paused, rate_limit, told_by, at } = leg;
+            let done = has_begun.then_some(self.side.sequence);
             self.side.legs.insert(id, LegState { done, is_paused, rate_limit, told_by, at, ..LegState::new(*view) });
         }
     }

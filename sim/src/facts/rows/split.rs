@@ -100,7 +100,7 @@ impl RegionModel {
                     |birth: &&mut Birth| birth.opened.is_none() && birth.copy == copy && birth.sealed_at < *version;
                 if let Some(birth) = self.splits.birth.as_mut().filter(is_new) {
                     birth.sealed_at = *version;
-                    birth.legs = legs.iter().map(|(id, leg)| (*id, leg.pinned().is_some())).collect();
+                    birth.legs = legs.iter().map(|(id, leg)| (*id, leg.has_begun)).collect();
                 }
             }
             SplitChange::Follow { schema } if schema.split_regions() > self.split_regions() => {
