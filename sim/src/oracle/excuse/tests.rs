@@ -107,6 +107,7 @@ cases! {
     lost_replica: [(true, false), (false, true)] but not [(false, false)];
     doomed_view: [(&doomed(TableId(1)), TableId(1))] but not [(&doomed(TableId(1)), TableId(2))];
     rewound_index: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
+    rewound_split: [(&[TableId(1)].into(), TableId(1))] but not [(&[TableId(1)].into(), TableId(2))];
     rewound_catalog: [(true)] but not [(false)];
     demands: [(&[corrupted(SST)], false, true), (&[], true, true)]
         but not [(&[Disk::default()], false, true), (&[corrupted(SST)], true, false)];

@@ -118,13 +118,13 @@ pub(super) const SPLIT: Topic = Topic {
     messages: &[
         "create_replica",
         "init_group",
-        "split",
-        "split",
-        "rehearse_split",
+        "region.split",
+        "region.split",
+        "region.rehearse_split",
         "absorb",
         "greet",
         "alter",
-        "await_leg",
+        "region.await_leg",
     ],
     ..VIEW_FILL
 };
