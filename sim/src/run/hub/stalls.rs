@@ -109,11 +109,11 @@ impl Hub {
 }
 
 impl State {
-    /// Whether the catalog has a view or an index as filling.
+    /// Whether the catalog has a view or an index as filling, or a split as running.
     pub(in crate::run) fn has_open_fill(&self) -> bool {
         let has_view = self.meta.views().any(|(_, view)| view.state == ViewState::Filling);
         let has_index = || self.meta.tables().any(|table| table.indexes.values().any(|index| !index.is_ready));
-        self.knows_history() && (has_view || has_index())
+        self.knows_history() && (has_view || has_index() || self.meta.siblings().next().is_some())
     }
 
     /// Checks the work of a fill. Only what may have interrupted the fill lets it read rows again.
